@@ -19,10 +19,10 @@ struct Program {
 }
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let (redis, etcd, folder) = (RedisServer::start()?, EtcdCluster::start()?, TempFolder::new("start")?);
+    let (redis, etcd, directory) = (RedisServer::start()?, EtcdCluster::start()?, TempFolder::new("start")?);
     let etcd = etcd.member(0).addr();
     let hasp = env!("CARGO_BIN_EXE_hasp");
-    let file = folder.path().join("lock").display().to_string();
+    let file = directory.path().join("lock").display().to_string();
     let program = |name, words: &[&str]| Program {
         name,
         words: words.iter().chain(&["/bin/echo", "runs"]).map(|word| (*word).to_owned()).collect(),

@@ -2,7 +2,7 @@
 
 mod client;
 mod outage;
-mod patience;
+mod poll_policy;
 mod report;
 mod wait;
 
@@ -33,28 +33,30 @@ use crate::{duration, enclosing, holder};
 pub(crate) struct AcquireOptions {
     #[command(flatten)]
     mode: ModeOptions,
-    /// How long the lock outlives a crash: it is renewed at every third of this time.
+    /// The length of the lease, which hasp renews after each third of this time. If this machine crashes, the lock
+    /// stays held until the lease ends. On ZooKeeper it stays held until the session ends, and hasp asks for a session
+    /// of at least twice this time; the default lease there is 15s.
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = TtlParser)]
     ttl: Ttl,
-    /// Wait at most this long for the lock, then exit with 75. Without it, wait until the lock is free, also through
-    /// an outage of up to 3 minutes.
+    /// Wait at most this long for the lock, then exit with 75. By default, wait until the lock is free, even if the
+    /// store is down for up to 3 minutes.
     #[arg(long, value_name = "DURATION", value_parser = duration::parse, conflicts_with = "no_wait")]
     wait: Option<Duration>,
-    /// As --wait, but a number without a unit means seconds, as for flock.
+    /// Like --wait, but a number without a unit means seconds, as in flock.
     #[arg(long, short = 'w', value_name = "SECONDS", value_parser = duration::parse_seconds)]
     #[arg(conflicts_with_all = ["wait", "no_wait"])]
     timeout: Option<Duration>,
     /// Exit with 75 at once if another client holds the lock.
     #[arg(long, short, aliases = ["nonblock", "nb"])]
     no_wait: bool,
-    /// Exit with this code instead of 75 if the lock is not obtained. With 0, a job that is skipped is no failure.
+    /// Exit with this code instead of 75 if the lock is not obtained. With 0, a skipped job counts as a success.
     #[arg(long, short = 'E', value_name = "CODE")]
     conflict_exit_code: Option<u8>,
-    /// What `hasp status` and waiters show as the holder, instead of the name of the program.
+    /// The holder's name, which `hasp status` and waiters show. The default is the name of the program.
     #[arg(long, value_name = "TEXT", value_parser = holder::parse_label)]
     label: Option<String>,
-    /// Hold the lock for at most this time, then exit with 76. The grace of `hasp run` is part of this time: its
-    /// command gets SIGTERM that much earlier.
+    /// Hold the lock for at most this time, then exit with 76. For `hasp run`, this time includes --grace, so the
+    /// command gets SIGTERM before it is over.
     #[arg(long, value_name = "DURATION", value_parser = duration::parse_max_hold)]
     pub(crate) max_hold: Option<Duration>,
 }
@@ -89,7 +91,7 @@ impl TypedValueParser for TtlParser {
 }
 
 impl AcquireOptions {
-    /// Prepares a store whose leases depend on its session.
+    /// On ZooKeeper, asks for a session that is long enough for `--ttl`.
     pub(crate) fn fit(&self, mut store: Store) -> Store {
         if self.ttl.is_given {
             store.kind.fit(self.ttl.length);
@@ -110,7 +112,8 @@ impl AcquireOptions {
         Client::new(store.kind.clone(), backend, options)
     }
 
-    /// Acquires the locks; only the first one has the mode. While it waits, it says which client holds one.
+    /// Acquires the locks, and logs their holder while it waits. `--shared` and `--permits` apply only to the first
+    /// key.
     ///
     /// It fails with 75 if another client holds the lock for too long, and with 69 if the store cannot be reached. If
     /// another machine records a scheduled run, it fails with 75 and without a message.
@@ -135,8 +138,8 @@ impl AcquireOptions {
             }
         }
         for key in enclosed.iter().filter(|_| waits) {
-            // It waits all the same, because it may run in the background and outlive the outer command.
-            tracing::error!("{}", nested(key));
+            // This process still waits, because it may run in the background and outlive the outer command.
+            tracing::error!("{}", nested_message(key));
         }
         let mut wait = Wait::new(client, &locks, limit, waiter);
         let acquired = wait.run(client).await;
@@ -151,7 +154,7 @@ impl AcquireOptions {
         };
         match error.key().filter(|_| error.kind() == ErrorKind::TimedOut) {
             Some(key) if enclosed.contains(key) => {
-                let message = if waits { format!("`{key}` was not free in time") } else { nested(key) };
+                let message = if waits { format!("`{key}` was not free in time") } else { nested_message(key) };
                 Err(Failure::new(NOT_OBTAINED, message))
             }
             Some(key) => Err(self.not_obtained(backend, key, locks.len(), &wait.report).await),
@@ -195,7 +198,7 @@ impl AcquireOptions {
         let is_known = holder.is_some();
         let holder = holder.unwrap_or_else(|| "another client".to_owned());
         let message = match self.wait.or(self.timeout).filter(|wait| !wait.is_zero()) {
-            // Many free keys take time, too.
+            // Acquiring many keys can time out even if all of them are free.
             Some(wait) if count > 1 && !is_known => {
                 format!("the {count} locks were not obtained within {}; use a longer --wait", format_duration(wait))
             }
@@ -212,7 +215,7 @@ impl AcquireOptions {
     }
 }
 
-fn nested(key: &LockKey) -> String {
+fn nested_message(key: &LockKey) -> String {
     format!(
         "an enclosing `hasp run` holds `{key}` already, and releases it only when its command ends; remove the inner \
          `hasp`, or give it another key"
@@ -221,8 +224,9 @@ fn nested(key: &LockKey) -> String {
 
 /// Returns the ttl of a lock that was just acquired. The store may grant less than `--ttl`, and `--max-hold` limits it.
 ///
-/// The first deadline does not show it, because on etcd and ZooKeeper a lease counts from an earlier request of its
-/// session. Only a lease whose renewal is overdue counts as shorter, so that it is not given up before that renewal.
+/// The remaining time can be less than the ttl, because on etcd and ZooKeeper a lease counts from an earlier request of
+/// its session. If less than two thirds remain, the renewal is overdue. The result is then reduced, so that the caller
+/// does not give up the lock before that renewal.
 pub(crate) fn granted_ttl(guard: &LockGuard, max_hold: Option<Duration>) -> Duration {
     let grant = guard.grant();
     let ttl = grant.ttl.min(grant.claim.lease.ttl()).min(max_hold.unwrap_or(Duration::MAX));

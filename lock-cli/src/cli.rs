@@ -63,7 +63,7 @@ enum Command {
 fn definition() -> clap::Command {
     let all = Arguments::command();
     let commands = all.get_subcommands().filter(|command| !command.is_hide_set()).cloned().collect::<Vec<_>>();
-    // A command cannot be removed from a definition.
+    // clap cannot remove a subcommand, so this builds a new definition.
     let mut visible = clap::Command::new("hasp").disable_help_subcommand(true).subcommand_required(true);
     visible = visible.args(all.get_arguments().cloned()).subcommands(commands);
     if let Some(about) = all.get_about() {
@@ -78,17 +78,18 @@ pub(crate) fn run() -> ExitCode {
         Ok(Ok(arguments)) => arguments.log.clone(),
         _ => LogOptions { json_log: own_arguments().any(|argument| argument == "--json-log"), ..LogOptions::default() },
     };
-    let _printed_at_the_end = log::start(&log);
+    let _flush_on_exit = log::start(&log);
     let outcome = match arguments {
         Ok(Ok(arguments)) => execute(arguments.command),
-        Ok(Err(error)) => answer(&error),
+        Ok(Err(error)) => print_help_or_fail(&error),
         Err(failure) => Err(failure),
     };
     outcome.map_or_else(
         |failure| {
             match failure.code {
                 _ if failure.message.is_empty() => {}
-                // Often expected, as by cron jobs on several machines. `--quiet` leaves it to the exit code.
+                // A busy lock is normal for a cron job on several machines. With `--quiet`, only the exit code shows
+                // it.
                 NOT_OBTAINED => tracing::info!("{failure}"),
                 _ => tracing::error!("{failure}"),
             }
@@ -119,13 +120,13 @@ fn execute(command: Command) -> Result<u8, Failure> {
 fn help(command: Option<&str>) -> Result<u8, Failure> {
     let arguments = ["hasp"].into_iter().chain(command).chain(["--help"]);
     match definition().try_get_matches_from(arguments) {
-        Err(error) if error.kind() == ErrorKind::DisplayHelp => answer(&error),
+        Err(error) if error.kind() == ErrorKind::DisplayHelp => print_help_or_fail(&error),
         _ => Err(Failure::usage(format!("there is no command `{}`; see `hasp --help`", command.unwrap_or_default()))),
     }
 }
 
 /// Prints the help, or says what is wrong with the command line.
-fn answer(error: &clap::Error) -> Result<u8, Failure> {
+fn print_help_or_fail(error: &clap::Error) -> Result<u8, Failure> {
     match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => {
             error.print().map(|()| 0).map_err(|error| output::explain(&error))

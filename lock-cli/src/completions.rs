@@ -38,8 +38,8 @@ Examples:
 pub(crate) struct ManOptions {
     /// The command whose page to print [default: the page of hasp]
     command: Option<String>,
-    /// Write the pages of all commands into this folder
-    #[arg(long, value_name = "FOLDER", conflicts_with = "command")]
+    /// Write the pages of all commands into this directory
+    #[arg(long, value_name = "DIRECTORY", conflicts_with = "command")]
     write: Option<PathBuf>,
 }
 
@@ -53,13 +53,16 @@ pub(crate) fn run(options: &Options, mut hasp: clap::Command) -> Result<u8, Fail
 
 pub(crate) fn write_man_pages(options: &ManOptions, mut hasp: clap::Command) -> Result<u8, Failure> {
     hasp.build();
-    if let Some(folder) = &options.write {
+    if let Some(directory) = &options.write {
         let refused = |error| {
-            Failure::usage(format!("cannot write to {}: {error}; choose another folder for --write", folder.display()))
+            Failure::usage(format!(
+                "cannot write to {}: {error}; choose another directory for --write",
+                directory.display()
+            ))
         };
-        fs::create_dir_all(folder).map_err(refused)?;
+        fs::create_dir_all(directory).map_err(refused)?;
         for command in std::iter::once(&hasp).chain(hasp.get_subcommands()) {
-            write_page(command, folder).map_err(refused)?;
+            write_page(command, directory).map_err(refused)?;
         }
         return Ok(0);
     }
@@ -73,9 +76,9 @@ pub(crate) fn write_man_pages(options: &ManOptions, mut hasp: clap::Command) -> 
     Ok(0)
 }
 
-fn write_page(command: &clap::Command, folder: &Path) -> std::io::Result<()> {
+fn write_page(command: &clap::Command, directory: &Path) -> std::io::Result<()> {
     let (name, text) = page(command);
-    fs::write(folder.join(name), text)
+    fs::write(directory.join(name), text)
 }
 
 /// Returns the file name and the text of a page.
@@ -85,17 +88,17 @@ fn page(command: &clap::Command) -> (String, String) {
     let mut write = || {
         man.render_title(&mut text)?;
         man.render_name_section(&mut text)?;
-        // The crate's synopsis lacks the `--` before a command.
+        // The synopsis of clap_mangen lacks the `--` before a command.
         let usage = command.clone().render_usage().to_string();
-        as_it_is(&format!("Synopsis:\n{}", usage.trim_start_matches("Usage: "))).to_writer(&mut text)?;
+        verbatim(&format!("Synopsis:\n{}", usage.trim_start_matches("Usage: "))).to_writer(&mut text)?;
         man.render_description_section(&mut text)?;
         man.render_options_section(&mut text)?;
         if command.has_subcommands() {
             man.render_subcommands_section(&mut text)?;
         }
-        // The crate would fill the lines of the examples, so that they become a paragraph.
+        // clap_mangen would join the lines of the examples into a paragraph.
         if let Some(notes) = command.get_after_long_help().or_else(|| command.get_after_help()) {
-            as_it_is(&notes.to_string()).to_writer(&mut text)?;
+            verbatim(&notes.to_string()).to_writer(&mut text)?;
         }
         Ok::<_, std::io::Error>(())
     };
@@ -104,7 +107,7 @@ fn page(command: &clap::Command) -> (String, String) {
 }
 
 /// Writes a text with its line breaks. A line such as `Exit codes:` becomes the heading of a section.
-fn as_it_is(text: &str) -> Roff {
+fn verbatim(text: &str) -> Roff {
     let mut roff = Roff::new();
     let mut is_open = false;
     for line in text.lines() {

@@ -38,9 +38,9 @@ Examples:
   hasp doctor --json | jq '.findings[] | select(.level == \"danger\")'
 
 A danger is a setting that lets two clients hold one lock, or keeps this user from
-using locks. A note is a limit of this kind of store, or costs only time. On every
-store, a holder that is paused for longer than its lease may write too late; to
-refuse such a write, check fencing tokens.
+using locks. A note is a limitation of this kind of store, or a problem that only
+costs time. On every store, a holder that is paused for longer than its lease may
+write too late; to refuse such a write, check fencing tokens.
 
 A check that could not run is marked UNKNOWN. It does not change the exit code;
 to insist on all checks, test that `unchecked` is empty in the JSON.
@@ -54,7 +54,7 @@ Exit codes:
 /// Something endangers locks.
 const ENDANGERED: u8 = 1;
 
-/// Check whether a store keeps its locks safely, and say how to correct it
+/// Check whether the settings of a store endanger locks, and suggest fixes
 #[derive(Debug, Args)]
 #[command(after_long_help = HELP)]
 pub(crate) struct Options {
@@ -68,7 +68,7 @@ pub(crate) struct Options {
 pub(crate) fn run(options: &Options) -> Result<u8, Failure> {
     let mut store = options.store.read()?;
     runtime::block_on(async {
-        // The report contains what the connection would warn of.
+        // The connection logs no warnings, because the report contains them.
         let connected = store.connect().with_subscriber(NoSubscriber::new()).await;
         let (mut findings, strategies) = check_servers(&store, connected.as_deref().ok()).await;
         match connected {
@@ -76,7 +76,7 @@ pub(crate) fn run(options: &Options) -> Result<u8, Failure> {
                 findings.extend(lock::check(&backend).await);
                 runtime::close(&backend).await;
             }
-            // A server that answers can say more, such as that it is a replica.
+            // If a server has answered, its findings may explain the failure: it may be a replica, for example.
             Err(failure) if findings.iter().any(|finding| finding.check == "version" && finding.checked) => {
                 findings.push(Finding::danger("test lock", "failed", failure.message));
             }
@@ -88,7 +88,7 @@ pub(crate) fn run(options: &Options) -> Result<u8, Failure> {
     })
 }
 
-/// What the servers tell, and the strategies that can use them. There is no `backend` if it could not connect.
+/// The findings about the servers, and the strategies that can use them. `backend` is `None` if connecting has failed.
 async fn check_servers(
     store: &Store,
     backend: Option<&dyn Backend>,

@@ -8,13 +8,13 @@ use lock_core::{Lease, Options};
 /// Reads how long a store has to keep a lock without a renewal.
 pub(crate) fn parse_ttl(text: &str) -> Result<Duration, String> {
     let ttl = parse(text)?;
-    if ttl > Lease::MAX_TTL { Err("the maximum is 365 days; write less".to_owned()) } else { Ok(ttl) }
+    if ttl > Lease::MAX_TTL { Err("the maximum is 365 days; use a shorter time".to_owned()) } else { Ok(ttl) }
 }
 
-/// Reads how long something may take.
-pub(crate) fn parse_limit(text: &str) -> Result<Duration, String> {
+/// Reads a timeout, which must not be zero.
+pub(crate) fn parse_timeout(text: &str) -> Result<Duration, String> {
     let limit = parse_ttl(text)?;
-    if limit.is_zero() { Err("nothing takes no time; write more, such as 5s".to_owned()) } else { Ok(limit) }
+    if limit.is_zero() { Err("a timeout cannot be zero; use a longer one, such as 5s".to_owned()) } else { Ok(limit) }
 }
 
 /// Reads how long a lock may be held.
@@ -66,7 +66,7 @@ mod tests {
         fn any_text_is_a_limit_in_range_or_gets_advice(parts in vec((NUMBER, UNIT), 0..4)) {
             let text: String = parts.into_iter().flat_map(<[_; 2]>::from).collect();
             prop_assert!(parse_seconds(&text).is_ok() || parse(&text).is_err());
-            match parse_limit(&text) {
+            match parse_timeout(&text) {
                 Ok(limit) => prop_assert!(!limit.is_zero() && limit <= Lease::MAX_TTL),
                 Err(message) => prop_assert!(message.contains("write "), "{message}"),
             }

@@ -1,4 +1,4 @@
-//! The locks of the `hasp run` that have started this process. Waiting for one of them is nearly always a deadlock.
+//! The locks that enclosing `hasp run` commands hold. Waiting for one of them is nearly always a deadlock.
 
 use std::env;
 
@@ -26,8 +26,8 @@ pub(crate) fn variable(guards: &[LockGuard]) -> (&'static str, String) {
     (ENCLOSING, lines.collect::<Vec<_>>().join("\n"))
 }
 
-/// Whether an enclosing `hasp run` holds this lock, and leaves no room for its mode. Asks the store only if one of them
-/// has the same key.
+/// Whether an enclosing `hasp run` holds this lock in a conflicting mode. Asks the store only if an enclosing lock has
+/// the same key.
 pub(crate) async fn blocks(backend: &dyn Backend, lock: &Lock) -> bool {
     let key = lock.key();
     let enclosing = env::var(ENCLOSING).unwrap_or_default();
@@ -36,7 +36,7 @@ pub(crate) async fn blocks(backend: &dyn Backend, lock: &Lock) -> bool {
     if candidates.is_empty() {
         return false;
     }
-    // The acquisition reports a store that fails.
+    // If the store fails, the acquisition reports the error.
     let Ok(found) = backend.inspect(key).await else { return false };
     let is_group = found.holders.is_some();
     if is_group && (Predecessors { writers: 0, others: candidates.len() }).admit(lock.mode()) {
@@ -44,7 +44,7 @@ pub(crate) async fn blocks(backend: &dyn Backend, lock: &Lock) -> bool {
     }
     found.held
         && candidates.iter().any(|(token, label)| match &found.label {
-            // The label of a group is not that of each hold.
+            // A group's label does not identify each of its holders, so a group is compared by its token.
             Some(found) if !is_group => **found == **label,
             _ => found.fencing_token.is_some_and(|found| found.to_string() == *token),
         })

@@ -19,23 +19,23 @@ const CHECK_HELP: &str = r#"Examples:
   hasp check deploy --token "$token" --for 10m && timeout -k 30s 9m ./deploy.sh
 
 Exit codes:
-  0   the grant holds the lock
-  64  wrong usage, or the store cannot tell
+  0   the holder with this token still has the lock
+  64  wrong usage, or this store or kind of lock does not support it
   69  the store cannot be reached, or refuses the request
   76  the lock is lost, or its lease ends too soon: stop the work"#;
 
 const RELEASE_HELP: &str = r#"Examples:
   hasp release deploy --token "$token"
 
-A process that still renews this grant exits with 76 at its next renewal.
+A process that still renews the lock exits with 76 at its next renewal.
 
 Exit codes:
-  0   the grant held the lock, and is released
-  64  wrong usage, or the store cannot tell
+  0   the lock is released
+  64  wrong usage, or this store or kind of lock does not support it
   69  the store cannot be reached, or refuses the request
-  76  the grant had ended already; nothing was changed"#;
+  76  the holder with this token no longer had the lock; nothing was changed"#;
 
-/// Ask the store whether your grant still holds a lock
+/// Check that the holder with a given fencing token still has the lock
 #[derive(Debug, Args)]
 #[command(after_long_help = CHECK_HELP)]
 pub(crate) struct CheckOptions {
@@ -46,7 +46,7 @@ pub(crate) struct CheckOptions {
     grant: GrantOptions,
 }
 
-/// Release your grant of a lock, and never that of another holder
+/// Release a lock, but only if its holder has the given fencing token
 #[derive(Debug, Args)]
 #[command(after_long_help = RELEASE_HELP)]
 pub(crate) struct ReleaseOptions {
@@ -59,7 +59,7 @@ struct GrantOptions {
     /// The name of the lock
     #[arg(value_parser = key::parse)]
     key: LockKey,
-    /// The fencing token that `hasp hold` has printed; not that of a reader or a permit
+    /// The fencing token that `hasp hold` has printed. Tokens of readers and permits do not work
     #[arg(long, value_name = "NUMBER", value_parser = parse_token)]
     token: FencingToken,
     #[command(flatten)]
@@ -85,15 +85,18 @@ pub(crate) fn check(options: &CheckOptions) -> Result<u8, Failure> {
         let sent_at = Moment::now();
         let found = find(backend, key, *token).await?;
         let Some(needed) = options.needed else { return Ok(()) };
-        let unknown = || Failure::usage("this store does not tell when a lease ends; leave out --for");
-        // Kubernetes tells the time of the write and the present time in whole seconds, and perhaps by two clocks.
-        let doubt = store.clock_margin().map(|margin| margin.saturating_add(Duration::from_secs(2)));
-        let stored = found.remaining.ok_or_else(unknown)?.saturating_sub(doubt.unwrap_or_default());
+        let unknown = || Failure::usage("this store does not report when a lease ends; leave out --for");
+        // Kubernetes reports the time of the write and the current time in whole seconds, perhaps from two clocks.
+        let uncertainty = store.clock_margin().map(|margin| margin.saturating_add(Duration::from_secs(2)));
+        let stored = found.remaining.ok_or_else(unknown)?.saturating_sub(uncertainty.unwrap_or_default());
         let left = sent_at.saturating_add(stored.saturating_sub(drift(stored))).remaining();
         if left < needed {
             let (left, needed) = (duration::rounded(left), format_duration(needed));
             let advice = "release it, and hold it again with a longer --detach";
-            return Err(Failure::new(LOST, format!("the lease of `{key}` lasts {left}, and not {needed}; {advice}")));
+            return Err(Failure::new(
+                LOST,
+                format!("the lease of `{key}` ends in {left}, but --for needs {needed}; {advice}"),
+            ));
         }
         Ok(())
     })
@@ -116,9 +119,9 @@ pub(crate) async fn find(backend: &dyn Backend, key: &LockKey, token: FencingTok
     if !found.held || found.blocked_by.is_some() {
         return Err(lost(key, token, "it was released, or its lease has ended"));
     }
-    // No hold has a lower token than its group.
+    // The token may belong to a member of the group, unless it is lower than the group's token.
     if found.holders.is_some() && found.fencing_token <= Some(token) {
-        let message = format!("a group holds `{key}`, and a token does not name one of its holds; use `hasp run`");
+        let message = format!("a group holds `{key}`, and a token cannot identify one of its holders; use `hasp run`");
         return Err(Failure::usage(message));
     }
     if found.fencing_token != Some(token) {
@@ -129,7 +132,7 @@ pub(crate) async fn find(backend: &dyn Backend, key: &LockKey, token: FencingTok
 
 /// The failure on a store whose grants have no token.
 pub(crate) fn without_tokens() -> Failure {
-    Failure::usage("this store has no fencing token to name a grant; use `hasp run`, or a strategy with tokens")
+    Failure::usage("this store has no fencing token to identify a holder; use `hasp run`, or a strategy with tokens")
 }
 
 fn lost(key: &LockKey, token: FencingToken, cause: &str) -> Failure {

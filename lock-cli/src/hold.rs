@@ -21,8 +21,8 @@ use crate::signals::{self, Signals};
 use crate::store::{Store, StoreOptions};
 use crate::{duration, grant, key, output, runtime};
 
-/// How long before the end of its lease a lock that the store does not renew is given up, so that the script can stop
-/// its work in time.
+/// If renewals fail, `hasp hold` gives up this long before the lease ends, so that the script can stop its work in
+/// time.
 const GRACE: Duration = Duration::from_secs(10);
 
 const HELP: &str = r#"Examples:
@@ -41,8 +41,8 @@ const HELP: &str = r#"Examples:
 
 Once hasp holds the lock, it prints one line with the fencing token (or `-` if the
 store has none) and its process id. If standard input is a terminal or /dev/null, as
-after `&` in a script, only a signal ends it. It cannot stop your script when the
-lock is lost or --max-hold is over. `hasp run` can, so prefer that.
+after `&` in a script, only a signal releases the lock. `hasp hold` cannot stop your
+script when the lock is lost or --max-hold is over, so prefer `hasp run`, which can.
 
 Exit codes:
   0    the lock was held, and is released; with --detach, it is held
@@ -50,7 +50,7 @@ Exit codes:
   69   the store cannot be reached, or refuses the request
   75   the lock was not obtained in time; -E changes this code
   76   the lock is lost, or will be within seconds: stop the work
-  130  a signal came before the lock: 128 and its number"#;
+  130  Ctrl-C ended the wait for the lock; signal N gives 128 + N"#;
 
 /// Hold a lock for a shell script, until standard input closes or a signal arrives
 #[derive(Debug, Args)]
@@ -78,7 +78,7 @@ pub(crate) fn run(options: &Options) -> Result<u8, Failure> {
     if options.ignore_signals {
         if !input_can_close() {
             return Err(Failure::usage(
-                "with --ignore-signals nothing would release the lock; give it a pipe as input",
+                "with --ignore-signals nothing would release the lock; connect a pipe to standard input",
             ));
         }
         SigSet::from_iter(signals::INTERRUPTING).thread_block().expect("the arguments are valid");
@@ -131,8 +131,8 @@ async fn hold(locks: &Locks, guard: LockGuard, max_hold: Option<Duration>, end: 
     }
     let not_renewed = async {
         watch.expires_within(margin).await;
-        // Near the end of `--max-hold` the lock ends although it is renewed. Twice the margin, because the lock counts
-        // from an earlier moment than `max_hold_ends`.
+        // Near the end of `--max-hold`, the lease runs out although no renewal has failed, and `lost` reports that. The
+        // margin is doubled because the lock's own count began before `max_hold_ends` was calculated.
         if max_hold_ends.is_some_and(|end| end.remaining() < margin * 2) {
             std::future::pending::<()>().await;
         }
@@ -151,14 +151,15 @@ async fn hold(locks: &Locks, guard: LockGuard, max_hold: Option<Duration>, end: 
         // The rest of the lease is left to the script, which may still work for a moment. So there is no release.
         () = not_renewed => {
             let rest = duration::rounded(guard.remaining());
-            let message = format!("`{key}` cannot be renewed, and is lost in {rest}");
+            let message = format!("`{key}` cannot be renewed, and will be lost in {rest}");
             let cause = watch.renewal_error().map_or_else(|| "check the store".to_owned(), |error| for_users(&error));
-            return Err(Failure::new(LOST, format!("{message}; stop the work before ({cause})")));
+            return Err(Failure::new(LOST, format!("{message}; stop the work before then ({cause})")));
         }
         reason = end.reached() => reason,
     };
     let interrupted = async {
-        // A script that ends closes the input, and may send a signal at the same time. That is not an impatient user.
+        // A script that ends closes the input, and may send a signal at the same time. So only a second signal
+        // interrupts the release.
         if matches!(reason, Reason::InputClosed) {
             end.signals.next().await;
         }
@@ -181,7 +182,7 @@ async fn hold(locks: &Locks, guard: LockGuard, max_hold: Option<Duration>, end: 
     }
 }
 
-/// Leaves the lock to the store. It then needs no process, whose death a later step could not see.
+/// Leaves the lock in the store for `time`. No background process renews it, because that could die unnoticed.
 async fn detach(locks: &Locks, store: &Store, guard: LockGuard, time: Duration) -> Result<u8, Failure> {
     let token = guard.fencing_token().ok_or_else(grant::without_tokens)?;
     let (backend, granted) = (locks.backend(), guard.grant().clone());
@@ -193,15 +194,15 @@ async fn detach(locks: &Locks, store: &Store, guard: LockGuard, time: Duration) 
         output::print(&format!("{token}\n"))
     };
     let Err(failure) = detached.await else { return Ok(0) };
-    // No later step knows the token.
+    // The token was not printed, so no later step could release the lock.
     if let Err(error) = backend.release(&granted).await {
         tracing::warn!("{}; if the lock is still held, use `hasp release` with --token {token}", for_users(&error));
     }
     Err(failure)
 }
 
-/// On Kubernetes, a delayed release gives up the clock margin, because nobody works any more. But the steps of a script
-/// do. A usual renewal brings the margin back, and outlives its client there, too.
+/// On Kubernetes, a delayed release drops the clock margin, because it assumes that the work is over. But here the
+/// script keeps working. An ordinary renewal restores the margin, and its lease also outlives this process.
 async fn keep_clock_margin(backend: &dyn Backend, grant: &Grant, time: Duration) -> lock_core::Result<()> {
     let renewal = [Renew::new(grant, time.max(backend.guarantees().min_ttl))];
     let give_up_at = Moment::now().saturating_add(lock_core::Options::new().unavailable_after);
@@ -241,7 +242,7 @@ impl End {
         Ok(Self { signals, input: Some(input) })
     }
 
-    /// Call it again only if its future was dropped.
+    /// Waits for a signal or for the end of the input. Cancel safe, but do not call it again after it has returned.
     async fn reached(&mut self) -> Reason {
         let closed = async {
             match &mut self.input {

@@ -6,7 +6,7 @@ use lock_core::backend::Inspection;
 
 /// Describes a holder to the people who inspect its lock: `backup.sh (pid 4711 on web-1, user alice)`.
 pub(crate) fn label(command: &str, pid: u32) -> String {
-    // Without `getpwuid`, which may ask a directory server.
+    // `getpwuid` is avoided, because it may wait for a server such as LDAP.
     let user = ["LOGNAME", "USER"].iter().find_map(|name| std::env::var(name).ok().filter(|user| !user.is_empty()));
     let user = user.map(|user| format!(", user {user}")).unwrap_or_default();
     let host = nix::unistd::gethostname().map(|host| format!(" on {}", host.to_string_lossy())).unwrap_or_default();
@@ -45,7 +45,7 @@ pub(crate) fn label_of(found: &Inspection) -> Option<String> {
     found.holders.map(|holders| format!("a group of {holders}")).or_else(|| found.label.as_deref().map(printable))
 }
 
-/// Replaces control characters. Any client can write them into the store, and a terminal would obey them.
+/// Replaces control characters. Any client can write them into the store, and a terminal would interpret them.
 pub(crate) fn printable(text: &str) -> String {
     text.chars().map(|char| if char.is_control() { '\u{fffd}' } else { char }).collect()
 }

@@ -4,12 +4,12 @@ use lock_any::input;
 use lock_core::LockKey;
 use lock_core::cli::RECORD_SEPARATOR;
 
-/// Only line ends are removed. They can be part of no key, whereas a space or a BOM can.
+/// Removes only final line ends. A key cannot contain those, whereas it can contain a space or a BOM.
 pub(crate) fn parse(name: &str) -> Result<LockKey, String> {
     LockKey::new(input::without_line_end(name)).map_err(|error| error.problem().to_owned())
 }
 
-/// Warns if the key is not what it seems to be.
+/// Warns if the key has invisible characters or surrounding quotes.
 pub(crate) fn check(key: &LockKey) {
     input::warn_of_extras("the key", key.as_str());
 }
@@ -22,7 +22,7 @@ pub(crate) fn check_to_hold(key: &LockKey) {
     }
 }
 
-/// The run in words, if `key` is that of its record.
+/// If `key` is the key of a record, describes its run for a message.
 pub(crate) fn recorded_run(key: &LockKey) -> Option<String> {
     key.as_str().rsplit_once(RECORD_SEPARATOR).map(|(key, id)| format!("the run `{id}` of `{key}`"))
 }

@@ -1,10 +1,10 @@
-//! What `hasp` says on standard error. Standard output belongs to the results, or to the command that it runs.
+//! The messages of `hasp` on standard error. Standard output belongs to the results, or to the command that it runs.
 //!
-//! Messages are events of `tracing`, so the warnings of the libraries appear among them. A thread of its own writes them:
-//! a terminal that Ctrl-S has paused, or a pager that does not read, must not delay the end of a command that has lost
-//! its lock.
+//! Messages are events of `tracing`, so the warnings of the libraries appear among them. A thread of its own writes
+//! them: a terminal that Ctrl-S has paused, or a pager that does not read, must not delay the end of a command that has
+//! lost its lock.
 
-mod harmless;
+mod sanitiser;
 
 use std::fmt;
 use std::io;
@@ -22,8 +22,8 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 
-use self::harmless::Harmless;
-pub(crate) use self::harmless::{masked, passwords_in};
+use self::sanitiser::Sanitiser;
+pub(crate) use self::sanitiser::{masked, passwords_in};
 
 /// How many messages wait for a reader. Later ones are dropped. The start of each process allocates the whole queue.
 const QUEUE: usize = 256;
@@ -32,7 +32,7 @@ const QUEUE: usize = 256;
 #[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = "Messages")]
 pub(crate) struct LogOptions {
-    /// Print only errors, dangers and missed runs.
+    /// Print only errors, safety warnings and missed runs.
     #[arg(long, short, global = true, conflicts_with = "verbose")]
     pub(crate) quiet: bool,
     /// Also print each failed renewal and each reconnection.
@@ -50,7 +50,8 @@ pub(crate) fn start(options: &LogOptions) -> WorkerGuard {
         LogOptions { verbose: true, .. } => Level::DEBUG,
         _ => Level::INFO,
     };
-    // The client libraries report each connection as information. `hasp` itself explains the loss of a lock.
+    // The client libraries log each connection at INFO, so only their warnings are shown. The warnings of lock-core are
+    // hidden, because `hasp` itself explains the loss of a lock.
     let core = if options.verbose { level } else { Level::ERROR };
     let targets = Targets::new()
         .with_targets([("hasp", level), ("lock_", level), ("lock_core", core)])
@@ -63,11 +64,12 @@ pub(crate) fn start(options: &LogOptions) -> WorkerGuard {
     let dangers = filter_fn(move |event| !is_quiet || event.name() != NO_DANGER);
     // The thread that writes gets no signals. They are for the threads that expect them.
     let mask = SigSet::all().thread_swap_mask(SigmaskHow::SIG_SETMASK).expect("the arguments are valid");
-    let (writer, guard) = NonBlockingBuilder::default().buffered_lines_limit(QUEUE).finish(Harmless::new(io::stderr()));
+    let (writer, guard) =
+        NonBlockingBuilder::default().buffered_lines_limit(QUEUE).finish(Sanitiser::new(io::stderr()));
     mask.thread_set_mask().expect("the arguments are valid");
     let printed = tracing_subscriber::fmt().with_writer(writer).with_max_level(level);
     if options.json_log {
-        // The events have the fields of their spans.
+        // Spans are left out, because the events repeat their fields.
         let json = printed.json().flatten_event(true).with_current_span(false).with_span_list(false);
         json.with_target(false).finish().with(targets).with(dangers).init();
     } else {

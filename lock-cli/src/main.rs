@@ -1,4 +1,6 @@
-//! `hasp` runs a command under a distributed lock, and stops it when the lock is lost.
+#![doc = include_str!("../README.md")]
+//!
+//! ## Where to start
 //!
 //! `hasp run` is in `run.rs`, and `check` and `release` are in `grant.rs`. Each other command has its own file.
 //! `store.rs` reads the URL of the store and connects to it. `failure.rs` has the exit codes.

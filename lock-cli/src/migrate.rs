@@ -53,7 +53,8 @@ mod postgres {
 
     use crate::store::Store;
 
-    /// What is missing before `hasp` connects as usual. The names show a prefix that is mistyped.
+    /// The tables and functions that need a migration. Call it before `Store::connect`, which creates missing tables.
+    /// Their names are printed, so that the user notices a mistyped prefix.
     pub(super) async fn due(store: &Store) -> Option<Vec<String>> {
         let Kind::Postgres(store) = &store.kind else { return None };
         store.outdated().with_subscriber(NoSubscriber::new()).await.ok()

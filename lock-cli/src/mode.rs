@@ -9,7 +9,7 @@ use crate::failure::Failure;
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ModeOptions {
-    /// Hold KEY together with other commands that have this option, but never beside one that holds it alone.
+    /// Hold KEY as a reader: together with other readers, but never with a command that holds it exclusively.
     #[arg(long, short, group = "mode")]
     shared: bool,
     /// Hold KEY together with other commands, at most N at a time. N is 1 to 1000.

@@ -9,7 +9,7 @@ const IO_ERROR: u8 = 74;
 /// The reader has ended, such as `head`: the exit code of a program that SIGPIPE has ended.
 const NO_READER: u8 = 141;
 
-/// Writes `text` at once, so that a program that reads it does not wait for the end of this one.
+/// Writes and flushes `text`, so that a script can read it while `hasp` is still running.
 pub(crate) fn print(text: &str) -> Result<(), Failure> {
     let mut output = io::stdout().lock();
     output.write_all(text.as_bytes()).and_then(|()| output.flush()).map_err(|error| explain(&error))
@@ -18,6 +18,6 @@ pub(crate) fn print(text: &str) -> Result<(), Failure> {
 pub(crate) fn explain(error: &io::Error) -> Failure {
     match error.kind() {
         ErrorKind::BrokenPipe => Failure::silent(NO_READER),
-        _ => Failure::new(IO_ERROR, format!("cannot write to standard output: {error}; check where it goes")),
+        _ => Failure::new(IO_ERROR, format!("cannot write to standard output: {error}; check its redirection")),
     }
 }

@@ -14,12 +14,12 @@ mod events;
 mod held;
 mod help;
 mod launcher;
-mod limits;
 mod observer;
 mod once;
 mod progress;
 mod script;
 mod signals;
+mod stopping;
 mod supervisor;
 mod terminal;
 
@@ -62,8 +62,8 @@ pub(crate) struct Options {
     /// The name of the lock: all commands with the same key exclude each other, unless they share it.
     #[arg(value_parser = key::parse)]
     key: LockKey,
-    /// Also hold this lock; may be repeated. No order of the keys can cause a deadlock. The record of a run belongs to
-    /// the first key alone.
+    /// Also hold this lock; may be repeated. hasp avoids deadlocks, whatever the order of the keys. A scheduled run is
+    /// recorded only for the first key.
     #[arg(long, value_name = "KEY", value_parser = key::parse)]
     also: Vec<LockKey>,
     #[command(flatten)]
@@ -73,8 +73,9 @@ pub(crate) struct Options {
     /// Keep the lock for at least this time, even if the command ends sooner, so that no other run starts within it.
     #[arg(long, value_name = "DURATION", value_parser = duration::parse_ttl)]
     min_hold: Option<Duration>,
-    /// How long the command has to end after SIGTERM when the lock is about to be lost; then at most a third of the
-    /// ttl. Also how long its other processes have to end after a signal has stopped the command.
+    /// The time between SIGTERM and SIGKILL. If the lease is about to expire, it is capped at a third of the ttl, and
+    /// if the lock is lost already, at one second. If a signal ends the command, its remaining processes get the full
+    /// time.
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration::parse)]
     grace: Duration,
     /// Send signals only to the command, and not to the processes that it has started. Use this if the command passes
@@ -109,7 +110,7 @@ pub(crate) struct Options {
 enum OnLost {
     /// Stop the command, and exit with 76.
     Kill,
-    /// Print a warning, let the command end, and exit with 76.
+    /// Print a warning, let the command keep running without the lock, and exit with 76.
     Warn,
 }
 
@@ -128,9 +129,9 @@ impl Options {
         [&self.key].into_iter().chain(&self.also).cloned().collect()
     }
 
-    /// The name of the program, for people who look who holds the lock.
+    /// The name of the program, for the holder's label.
     fn program_name(&self) -> String {
-        // A whole command line in quotes may stand here by mistake.
+        // The user may have quoted a whole command line by mistake, including a password.
         let program = self.words()[0].to_string_lossy().into_owned();
         let program = masked(&program, &passwords_in(&program));
         Path::new(&program).file_name().map_or_else(|| "sh".to_owned(), |name| name.to_string_lossy().into_owned())

@@ -11,7 +11,7 @@ use crate::failure::{Failure, UNAVAILABLE};
 
 /// A runtime on this thread. One thread is enough, because a command waits most of the time.
 pub(crate) fn new() -> io::Result<Runtime> {
-    // tokio opens six files, and panics if it cannot open the two for signals.
+    // tokio opens six files, and panics if it cannot open the two for signals. Trying first gives an error instead.
     drop([io::pipe()?, io::pipe()?, io::pipe()?]);
     Builder::new_current_thread().enable_all().build()
 }

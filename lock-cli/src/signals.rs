@@ -21,14 +21,14 @@ pub(crate) struct Signals {
 }
 
 impl Signals {
-    /// Needs a runtime. A HUP that `nohup` has switched off stays off.
+    /// Needs a runtime. If HUP is ignored, as under `nohup`, it stays ignored.
     pub(crate) fn listen() -> Result<Self, Failure> {
         let listen = |kind| {
             unix::signal(kind).map_err(|error| Failure::new(UNAVAILABLE, format!("cannot receive signals: {error}")))
         };
         Ok(Self {
-            // Also if a shell script has started this process with `&`, which switches INT off: a Ctrl-C that ends the
-            // script must free its lock.
+            // INT is handled even if it was ignored, as after `&` in a shell script. A Ctrl-C that ends the script must
+            // release its lock.
             interrupt: listen(SignalKind::interrupt())?,
             terminate: listen(SignalKind::terminate())?,
             hang_up: if is_ignored(Signal::SIGHUP) { None } else { Some(listen(SignalKind::hangup())?) },
@@ -60,7 +60,7 @@ pub(crate) fn exit_code(signal: Signal) -> u8 {
     u8::try_from(128 + signal as i32).unwrap_or(u8::MAX)
 }
 
-/// Reads whether the parent has switched the signal off. `sigaction` would need unsafe code.
+/// Whether this process ignores the signal. It reads `/proc`, because `sigaction` would need unsafe code.
 pub(crate) fn is_ignored(signal: Signal) -> bool {
     is_in_mask("self", "SigIgn:", signal)
 }

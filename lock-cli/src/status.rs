@@ -26,7 +26,7 @@ Examples:
   # The holder's fencing token; jq may round the number in .fencing_token
   hasp status --json deploy | jq -r .fencing_token_text
 
-The answer is a hint, and never a lock: it may change hands at any time. To run
+The answer is only a snapshot: the lock may change hands at any time. To run
 a command only if the lock is free, use `hasp run --no-wait`.
 
 Exit codes:
@@ -37,8 +37,8 @@ Exit codes:
 
 /// Show who holds a lock, and how many clients wait for it
 ///
-/// A field that the store does not know is `-`, and `null` in JSON. If commands share the lock, HOLDER has their
-/// number, and so has `holders` in JSON.
+/// A field that the store does not report is `-`, or `null` in JSON. For a shared lock, the column HOLDER and the JSON
+/// field `holders` show the number of holders.
 #[derive(Debug, Args)]
 #[command(after_long_help = HELP, override_usage = "hasp status [OPTIONS] <KEY>...|--all|--prefix <TEXT>")]
 pub(crate) struct Options {

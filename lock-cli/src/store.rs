@@ -7,7 +7,7 @@ mod arguments;
 mod options;
 mod password;
 mod sources;
-mod system_authorities;
+mod system_cas;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,7 +51,7 @@ impl Store {
             return Err(Failure::usage(format!("the password in {source} is larger than {limit} KiB; correct it")));
         }
         if urls.iter().any(|url| url.is_tls || url.scheme == Scheme::Postgres) {
-            system_authorities::check()?;
+            system_cas::check()?;
         }
         let kind = check_feature(if is_redlock { Scheme::Redis } else { urls[0].scheme })
             .and_then(|()| Kind::read(&urls, is_redlock, &mut limits))
@@ -60,7 +60,7 @@ impl Store {
         if store.urls[0].scheme == Scheme::ZooKeeper
             && let Some((_, extras)) = store.login_extras()
         {
-            tracing::warn!("{extras}, and ZooKeeper takes that for another login; correct it");
+            tracing::warn!("{extras}, so ZooKeeper treats it as another login; correct it");
         }
         Ok(store)
     }
@@ -86,7 +86,7 @@ impl Store {
         connected.map_err(|error| advice::explain(self, error))
     }
 
-    /// Tries again while the store cannot be reached, because it may be restarting, until the connect limit has passed.
+    /// Retries an unreachable store until the connect timeout, because the store may be restarting.
     async fn connect_as_written(&mut self) -> Result<Arc<dyn Backend>, Error> {
         const FIRST_PAUSE: Duration = Duration::from_millis(50);
         const LONGEST_PAUSE: Duration = Duration::from_millis(500);
@@ -108,13 +108,14 @@ impl Store {
         }
     }
 
-    /// If a user or a password has something around it: the URLs without that, and a sentence that says what it is.
+    /// If a user or a password has invisible characters or quotes around it, returns the cleaned URLs and a
+    /// description.
     fn login_extras(&self) -> Option<(Vec<Url>, String)> {
         let (mut urls, mut found) = (self.urls.clone(), None);
         for url in &mut urls {
             let mut source = &*self.sources.password;
             if url.scheme == Scheme::Postgres && url.password.is_empty() {
-                // The client has read it.
+                // lock-postgres has taken the password from this variable.
                 source = "PGPASSWORD";
                 url.password = env::var(source).unwrap_or_default();
             }
@@ -166,7 +167,7 @@ impl fmt::Debug for Store {
     }
 }
 
-/// A certificate may be refused because it is not that of the user.
+/// A refused certificate counts too, because a stray character in the user's name keeps it from matching.
 fn is_refused_login(error: &Error) -> bool {
     error.kind() == ErrorKind::Rejected && matches!(remedy(error), Some(Remedy::Login | Remedy::Certificate))
 }

@@ -17,9 +17,9 @@ Examples:
   hasp unlock 'report#hasp-once:2026-12-01' --force   # to repeat that run
 
 The holder is not asked. It learns at its next renewal that it has lost the lock,
-and until then two clients may work at once. So end the holder first if you can:
-a lock of a dead process becomes free by itself when its lease ends, and
-`hasp status deploy` shows when. To end your own grant, use `hasp release`.
+and until then two clients may work at once. So stop the holder first if you can:
+the lock of a dead process becomes free by itself when its lease ends, and
+`hasp status deploy` shows when. To release your own lock, use `hasp release`.
 
 In PostgreSQL, a fenced transaction keeps the lock beyond its lease. If the lease
 has ended, this command ends that transaction.
@@ -43,7 +43,7 @@ pub(crate) struct Options {
     /// Confirm that the holder may lose its lock while it works
     #[arg(long)]
     force: bool,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]
@@ -95,10 +95,11 @@ pub(crate) fn run(options: &Options) -> Result<u8, Failure> {
         let released = backend.force_release_seen(key, &shown).await?;
         let now = backend.inspect(key).await;
         runtime::close(&backend).await;
-        // A release stands, even if the store does not answer afterwards.
+        // If the release has succeeded, a failure of the inspection after it does not matter.
         let now = if released == Release::Released { now.unwrap_or_default() } else { now? };
         if released == Release::NotHeld && now.held && !(now.blocked_by.is_some() && now.has_grant_of(&shown)) {
-            let message = format!("`{key}` has passed on to {}; to take it away, start again", describe(&now));
+            let message =
+                format!("`{key}` has passed on to {}; to take it away, run this command again", describe(&now));
             return Err(Failure::new(UNCHANGED, message));
         }
         match (now.blocked_by, released) {
@@ -109,7 +110,7 @@ pub(crate) fn run(options: &Options) -> Result<u8, Failure> {
             (None, Release::NotHeld) => tracing::info!("{was_free}"),
             (None, Release::Released) => match &run {
                 Some(run) => tracing::info!("the record is removed, so {run} can be repeated"),
-                None => tracing::info!("`{key}` is free; {}", warn_of(&shown)),
+                None => tracing::info!("`{key}` is free; {}", describe_former_holder(&shown)),
             },
         }
         Ok(0)
@@ -117,15 +118,15 @@ pub(crate) fn run(options: &Options) -> Result<u8, Failure> {
 }
 
 /// Says how long the former holder may go on.
-fn warn_of(last: &Inspection) -> String {
+fn describe_former_holder(last: &Inspection) -> String {
     let name = holder::name(last);
     match last.remaining {
         _ if last.blocked_by.is_some() => format!("{name} held it, and that transaction commits nothing"),
         Some(remaining) => {
             let most = duration::rounded(remaining);
-            format!("{name} held it, and may work on until its next renewal, for at most {most}")
+            format!("{name} held it, and may keep working until its next renewal, for at most {most}")
         }
-        None => format!("{name} held it, and may work on until its next renewal"),
+        None => format!("{name} held it, and may keep working until its next renewal"),
     }
 }
 
@@ -146,6 +147,7 @@ async fn confirm(question: String) -> Result<bool, Failure> {
         Ok::<_, io::Error>(answer)
     });
     let answer = answer.await.expect("the closure does not panic");
-    let answer = answer.map_err(|error| Failure::new(UNAVAILABLE, format!("cannot ask: {error}; use --yes")))?;
+    let answer = answer
+        .map_err(|error| Failure::new(UNAVAILABLE, format!("cannot ask for confirmation: {error}; use --yes")))?;
     Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
 }

@@ -52,6 +52,11 @@ pub(crate) fn sentence(error: &clap::Error, definition: &clap::Command, argument
              --at-most-once 2026-12-01 --keep 2d"
                 .to_owned()
         }
+        (ErrorKind::MissingRequiredArgument, Some(ContextValue::Strings(missing)))
+            if missing.iter().any(|name| name == "--restart") =>
+        {
+            "--wait-for-store needs --restart; add that option".to_owned()
+        }
         (ErrorKind::MissingRequiredArgument, Some(ContextValue::Strings(missing))) if name == "run" => {
             let missing =
                 missing.iter().map(|name| if name == "<KEY>" { "the name of the lock" } else { "the command" });
@@ -73,7 +78,7 @@ pub(crate) fn sentence(error: &clap::Error, definition: &clap::Command, argument
 /// What to do instead of an option of `flock` that `hasp` lacks.
 fn of_flock(option: &str) -> Option<&'static str> {
     Some(match option {
-        "-x" | "-e" | "--exclusive" => "each lock of hasp is exclusive unless you ask for another, so leave it out",
+        "-x" | "-e" | "--exclusive" => "the locks of hasp are exclusive by default, so leave it out",
         "-o" | "--close" | "-F" | "--no-fork" => "the command of hasp never inherits the lock, so leave it out",
         "-u" | "--unlock" => "hasp releases its lock by itself, and `hasp unlock` takes one away from its holder",
         _ => return None,

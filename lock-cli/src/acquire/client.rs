@@ -10,11 +10,12 @@ use tracing::instrument::WithSubscriber;
 use tracing::subscriber::NoSubscriber;
 
 /// How long the end of the program may take after a signal. `docker stop` kills after 10 s.
-const SHUTDOWN: Duration = Duration::from_secs(5);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The locks of this process.
 pub(crate) struct Client {
-    /// An acquisition may replace them. A clone or a lock that is kept meanwhile would keep their connections open.
+    /// A waiter replaces them when it disconnects. Keep no clone or lock across an acquisition, because that would keep
+    /// the old connections open.
     pub(crate) locks: Locks,
     store: Kind,
     options: Options,
@@ -64,5 +65,5 @@ impl Client {
 
 /// Releases what is left, and leaves every queue.
 pub(super) async fn shut_down(locks: &Locks) -> Result<()> {
-    locks.shutdown_within(SHUTDOWN.max(locks.backend().guarantees().request_limit)).await
+    locks.shutdown_within(SHUTDOWN_TIMEOUT.max(locks.backend().guarantees().request_limit)).await
 }

@@ -1,4 +1,4 @@
-//! How a waiter without `--wait` outlasts an outage of a store that it has reached.
+//! How a waiter without `--wait` retries if the store goes down after it has connected.
 
 use std::time::Duration;
 
@@ -9,19 +9,19 @@ use tokio::time::{Instant, sleep};
 
 use crate::failure::for_users;
 
-/// Longer than a switchover or a failover. There is a limit, so that the jobs of a broken store do not pile up.
+/// Longer than a switchover or a failover. Waiters give up then, so that they do not pile up while a store is broken.
 pub(super) const LONGEST_OUTAGE: Duration = Duration::from_secs(180);
 
 /// How long one acquisition lasts during an outage. It is enough for a slow store.
-const ROUND: Duration = Duration::from_secs(30);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// After an error that the library does not retry.
+/// The pause after an error that the library does not retry.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Calls `acquire` with or without a limit, until it ends for another reason than an outage, or one lasts too long.
+/// Calls `acquire`, and repeats it during an outage, for about [`LONGEST_OUTAGE`]. Its argument is the timeout.
 ///
 /// The option `unavailable_after` is not used, because it would also delay releases and the records of runs.
-pub(super) async fn outlast<T>(acquire: impl AsyncFn(Option<Duration>) -> Result<T>) -> Result<T> {
+pub(super) async fn retry<T>(acquire: impl AsyncFn(Option<Duration>) -> Result<T>) -> Result<T> {
     loop {
         match acquire(None).await {
             Err(error) if error.kind() == ErrorKind::Unavailable => {
@@ -35,9 +35,10 @@ pub(super) async fn outlast<T>(acquire: impl AsyncFn(Option<Duration>) -> Result
             acquired => return acquired,
         }
         let give_up_at = Instant::now() + LONGEST_OUTAGE;
-        // Only a call with a limit shows that the store is back, if the lock is still busy.
+        // These calls have a timeout, so that they return if the store is back but the lock is busy. The next outage
+        // then gets the full time again.
         loop {
-            let acquired = acquire(Some(ROUND)).await;
+            let acquired = acquire(Some(ATTEMPT_TIMEOUT)).await;
             match acquired.as_ref().map_err(Error::kind) {
                 Err(ErrorKind::TimedOut) => break,
                 Err(ErrorKind::Unavailable) if Instant::now() < give_up_at => {}
@@ -69,7 +70,7 @@ mod tests {
             sleep(Duration::from_secs(seconds)).await;
             Err(Error::new(kind, Effect::None, "test", "acquire", "no"))
         };
-        outlast(acquire).await.map_err(|error| error.kind())
+        retry(acquire).await.map_err(|error| error.kind())
     }
 
     #[tokio::test(start_paused = true)]

@@ -11,10 +11,10 @@ use tracing::Level;
 use crate::failure::for_users;
 use crate::holder;
 
-/// How often a waiter looks whether another client holds the lock now.
-pub(super) const LOOK: Duration = Duration::from_secs(5);
+/// How often a waiter checks who holds the lock.
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How often a waiter repeats who holds the lock.
-const REPEAT: Duration = Duration::from_secs(60);
+const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(super) struct Report {
     keys: Vec<LockKey>,
@@ -22,37 +22,38 @@ pub(super) struct Report {
     label: String,
     /// The first holder of each key that the waiter has seen.
     first_seen: HashMap<LockKey, Inspection>,
-    next_look: Instant,
+    next_check: Instant,
     printed: Option<(String, Instant)>,
 }
 
 impl Report {
     /// `keys` are in the order in which a set acquires them.
     pub(super) fn new(keys: Vec<LockKey>, label: &str) -> Self {
-        Self { keys, label: label.to_owned(), first_seen: HashMap::new(), next_look: Instant::now(), printed: None }
+        Self { keys, label: label.to_owned(), first_seen: HashMap::new(), next_check: Instant::now(), printed: None }
     }
 
     /// Says which client holds the lock, if that has changed or a minute has passed.
-    pub(super) async fn look(&mut self, backend: &dyn Backend) {
-        if !tracing::enabled!(Level::INFO) || Instant::now() < self.next_look {
+    pub(super) async fn log_holder(&mut self, backend: &dyn Backend) {
+        if !tracing::enabled!(Level::INFO) || Instant::now() < self.next_check {
             return;
         }
         if let Some(message) = self.describe(backend).await
-            && self.printed.as_ref().is_none_or(|(last, at)| *last != message || at.elapsed() >= REPEAT)
+            && self.printed.as_ref().is_none_or(|(last, at)| *last != message || at.elapsed() >= REPEAT_INTERVAL)
         {
             tracing::info!("{message}");
             self.printed = Some((message, Instant::now()));
         }
-        self.next_look = Instant::now() + LOOK;
+        self.next_check = Instant::now() + CHECK_INTERVAL;
     }
 
     /// Whether `found` is another grant of `key` than the first one that the waiter has seen.
     pub(super) fn has_changed_hands(&self, key: &LockKey, found: &Inspection) -> bool {
-        // The members of a group change without an end of its turn.
+        // A group keeps the lock while its members change, so that is not a hand-over.
         self.first_seen.get(key).is_some_and(|first| first.holders.is_none() && !found.has_grant_of(first))
     }
 
-    /// Names the lock for which a set waits. It holds those before it with its own label, if the store keeps labels.
+    /// Names the lock for which a set waits. The set already holds the earlier locks, so this is the first lock with
+    /// another client's label. If the labels do not show that, the message names a range of locks.
     async fn describe(&mut self, backend: &dyn Backend) -> Option<String> {
         let mut held = Vec::new();
         for key in &self.keys {

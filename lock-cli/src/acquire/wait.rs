@@ -1,4 +1,4 @@
-//! The wait for the locks. A waiter is connected, or polls without a connection; [`Patience`] decides which.
+//! The wait for the locks. A waiter is connected, or polls without a connection; [`PollPolicy`] decides which.
 
 use std::time::Duration;
 
@@ -9,12 +9,12 @@ use tokio::time::sleep;
 
 use super::client::Client;
 use super::outage;
-use super::patience::Patience;
+use super::poll_policy::PollPolicy;
 use super::report::{self, Report};
 use crate::failure::for_users;
 
-/// A shorter wait is not worth a look at the holder. A scheduled run goes on looking this often, for its record.
-const FIRST_LOOK: Duration = Duration::from_secs(1);
+/// How long a waiter waits before it first inspects the holder. A scheduled run also checks for its record this often.
+const FIRST_CHECK: Duration = Duration::from_secs(1);
 
 /// Who waits.
 #[derive(Clone, Copy)]
@@ -37,10 +37,10 @@ pub(crate) struct Schedule {
 pub(super) struct Wait<'a> {
     /// In the order in which a set acquires them.
     locks: &'a [(LockKey, Mode)],
-    limit: Option<Duration>,
+    max_wait: Option<Duration>,
     schedule: Option<&'a Schedule>,
     /// `None` if the waiter must stay connected.
-    patience: Option<Patience>,
+    policy: Option<PollPolicy>,
     pub(super) report: Report,
 }
 
@@ -54,67 +54,73 @@ enum Next {
 }
 
 impl<'a> Wait<'a> {
-    pub(super) fn new(client: &Client, locks: &'a [(LockKey, Mode)], limit: Option<Duration>, who: Waiter<'a>) -> Self {
+    pub(super) fn new(
+        client: &Client,
+        locks: &'a [(LockKey, Mode)],
+        max_wait: Option<Duration>,
+        who: Waiter<'a>,
+    ) -> Self {
         let schedule = if let Waiter::Scheduled(schedule) = who { Some(schedule) } else { None };
         let latest_start = schedule.and_then(|schedule| schedule.latest_start);
         // Readers and permits are served in order.
         let may_poll = client.may_disconnect() && locks[0].1.is_exclusive() && !matches!(who, Waiter::Standby);
         let (wake_up, keep) = (client.locks.backend().guarantees().wake_up, schedule.map(|schedule| schedule.keep));
-        let patience = may_poll.then(|| Patience::new(wake_up, keep, limit).until(latest_start));
+        let policy = may_poll.then(|| PollPolicy::new(wake_up, keep, max_wait).until(latest_start));
         let report = Report::new(locks.iter().map(|(key, _)| key.clone()).collect(), client.label());
-        Self { locks, limit, schedule, patience, report }
+        Self { locks, max_wait, schedule, policy, report }
     }
 
     /// Returns the locks, or `None` if another machine has recorded the run. Cancel safe.
     pub(super) async fn run(&mut self, client: &mut Client) -> Result<Option<LockSetGuard>> {
-        let (start, mut limit) = (Moment::now(), self.limit);
+        let (start, mut max_wait) = (Moment::now(), self.max_wait);
         loop {
             let next = tokio::select! {
                 biased;
-                acquired = acquire(client, self.locks, limit) => return acquired.map(Some),
+                acquired = acquire(client, self.locks, max_wait) => return acquired.map(Some),
                 next = self.watch(client) => next,
             };
             if next == Next::Skip || self.poll(client).await? == Next::Skip {
                 return Ok(None);
             }
-            limit = self.limit.map(|limit| rest_until(start.saturating_add(limit)));
+            max_wait = self.max_wait.map(|max_wait| timeout_until(start.saturating_add(max_wait)));
         }
     }
 
-    /// Runs beside an acquisition, until that should be given up. The acquisition reports a store that fails.
+    /// Runs alongside an acquisition, and returns when the waiter should poll or skip its run instead. It ignores
+    /// errors of the store, because the acquisition reports them.
     async fn watch(&mut self, client: &Client) -> Next {
         let backend = &**client.locks.backend();
-        sleep(FIRST_LOOK).await;
+        sleep(FIRST_CHECK).await;
         loop {
             if let Ok(true) = self.is_recorded(backend).await {
                 return Next::Skip;
             }
-            self.report.look(backend).await;
-            if let Some(patience) = self.patience.as_mut().filter(|patience| !patience.stays())
+            self.report.log_holder(backend).await;
+            if let Some(policy) = self.policy.as_mut().filter(|policy| !policy.stays_connected())
                 && let Ok(found) = backend.inspect(&self.locks[0].0).await
-                // A set keeps its first lock while it waits for a later one.
+                // This waiter may hold the first lock itself, and wait for a later one.
                 && found.label.as_deref() != Some(client.label())
-                && patience.disconnects(&found)
+                && policy.should_disconnect(&found)
             {
                 return Next::Poll;
             }
-            sleep(if self.schedule.is_some() { FIRST_LOOK } else { report::LOOK }).await;
+            sleep(if self.schedule.is_some() { FIRST_CHECK } else { report::CHECK_INTERVAL }).await;
         }
     }
 
-    /// Connects only for a moment now and then, until there is something to do. It goes on polling during an outage,
-    /// because otherwise all waiters would connect at once when the store is back.
+    /// Polls, with a new connection each time, until the waiter should acquire or skip. It keeps polling during an
+    /// outage, because otherwise all waiters would connect at once when the store is back.
     async fn poll(&mut self, client: &mut Client) -> Result<Next> {
         let mut failing_since = None;
-        while let Some(patience) = self.patience.as_ref().filter(|patience| !patience.stays()) {
+        while let Some(policy) = self.policy.as_ref().filter(|policy| !policy.stays_connected()) {
             client.disconnect().await;
-            let pause = patience.pause();
+            let pause = policy.pause();
             tracing::debug!(?pause, "the connections are closed until the next poll");
             sleep(pause).await;
             match self.poll_once(&**client.locks.backend()).await {
                 Ok(Next::Poll) => failing_since = None,
                 Ok(next) => return Ok(next),
-                Err(error) => self.outlast(error, &mut failing_since)?,
+                Err(error) => self.tolerate(error, &mut failing_since)?,
             }
         }
         Ok(Next::Acquire)
@@ -125,21 +131,21 @@ impl<'a> Wait<'a> {
             return Ok(Next::Skip);
         }
         let found = backend.inspect(&self.locks[0].0).await?;
-        if self.patience.as_mut().is_none_or(|patience| patience.returns(&found)) {
+        if self.policy.as_mut().is_none_or(|policy| policy.should_reconnect(&found)) {
             return Ok(Next::Acquire);
         }
-        self.report.look(backend).await;
+        self.report.log_holder(backend).await;
         Ok(Next::Poll)
     }
 
     /// Returns the error of a poll if polls have failed for too long.
-    fn outlast(&self, error: Error, failing_since: &mut Option<Moment>) -> Result<()> {
+    fn tolerate(&self, error: Error, failing_since: &mut Option<Moment>) -> Result<()> {
         tracing::debug!(%error, "a poll has failed");
         let since = failing_since.get_or_insert_with(|| {
             tracing::warn!(name: NO_DANGER, "{}; waiting for the store", for_users(&error));
             Moment::now()
         });
-        let longest = self.patience.as_ref().map(|patience| patience.longest_outage(error.is_temporary()));
+        let longest = self.policy.as_ref().map(|policy| policy.longest_outage(error.is_temporary()));
         if since.saturating_add(longest.unwrap_or_default()).remaining().is_zero() { Err(error) } else { Ok(()) }
     }
 
@@ -149,18 +155,18 @@ impl<'a> Wait<'a> {
     }
 }
 
-async fn acquire(client: &Client, locks: &[(LockKey, Mode)], limit: Option<Duration>) -> Result<LockSetGuard> {
+async fn acquire(client: &Client, locks: &[(LockKey, Mode)], max_wait: Option<Duration>) -> Result<LockSetGuard> {
     let set = client.set(locks)?;
-    let acquire = async |limit| match limit {
-        Some(limit) => set.acquire_within(limit).await,
+    let acquire = async |max_wait| match max_wait {
+        Some(max_wait) => set.acquire_within(max_wait).await,
         None => set.acquire().await,
     };
-    if limit.is_some() { acquire(limit).await } else { outage::outlast(acquire).await }
+    if max_wait.is_some() { acquire(max_wait).await } else { outage::retry(acquire).await }
 }
 
-/// The limit of an acquisition, in whole milliseconds because errors name it. If the store might not answer in the
+/// The timeout of an acquisition, in whole milliseconds because errors name it. If the store might not answer in the
 /// time that is left, it is zero, which means one full attempt.
-fn rest_until(end: Moment) -> Duration {
+fn timeout_until(end: Moment) -> Duration {
     let rest = end.remaining();
     if rest.as_secs() < 2 { Duration::ZERO } else { Duration::new(rest.as_secs(), rest.subsec_millis() * 1_000_000) }
 }

@@ -15,7 +15,7 @@ pub(super) fn check(ahead: i64) -> Finding {
     }
     let direction = if ahead > 0 { "ahead of" } else { "behind" };
     let found = format!("{}s {direction} ours", ahead.abs() / 1_000);
-    let meaning = "leases are right as long as the clock runs evenly, but end early when it is set forward";
+    let meaning = "a constant offset is harmless, but leases end early if the server's clock is set forward";
     let finding = Finding::note("clock", found, meaning);
     finding.fix("synchronise both machines, with a service that slews the clock and does not step it")
 }

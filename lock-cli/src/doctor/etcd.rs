@@ -18,7 +18,7 @@ const CHECKS: [&str; 7] = ["topology", "version", "leader", "space", "quota", "c
 
 /// The strategies that can use etcd, and what is special about each.
 pub(super) const STRATEGIES: &[(&str, &str)] =
-    &[("etcd", "waiters get it in the order of their arrival, and fencing tokens always grow")];
+    &[("etcd", "waiters get it in order, and fencing tokens grow, unless the data is lost or restored")];
 
 pub(super) async fn check(endpoints: &[String], options: &EtcdOptions) -> Vec<Finding> {
     let asked = join_all(endpoints.iter().map(|endpoint| Member::connect(endpoint, options))).await;
@@ -50,7 +50,7 @@ pub(super) async fn check(endpoints: &[String], options: &EtcdOptions) -> Vec<Fi
 
 /// `answered` of the `named` endpoints have answered, and `members` are those of them that belong to this cluster.
 async fn check_cluster(members: &[Member], named: usize, answered: usize, options: &EtcdOptions) -> Vec<Finding> {
-    // A learner refuses most questions, and a member without a leader answers some of them late or never.
+    // A learner refuses most requests, and a member without a leader answers some of them late or never.
     let asked = members.iter().min_by_key(|member| (member.status.is_learner(), member.status.leader() == 0));
     let asked = asked.expect("a cluster is known by the answer of a member");
     let key = format!("{}%doctor", options.prefix);
@@ -109,7 +109,7 @@ async fn count_voters(member: &Member) -> Result<usize, String> {
     Ok(listed.members().iter().filter(|member| !member.is_learner()).count())
 }
 
-/// `leaderless` are the hosts that know no leader, and `led` hosts know one.
+/// `leaderless` are the hosts that know no leader, and `led` is the number of hosts that know one.
 fn leader(leaderless: Vec<String>, led: usize) -> Option<Finding> {
     if leaderless.is_empty() {
         return None;
@@ -123,11 +123,11 @@ fn leader(leaderless: Vec<String>, led: usize) -> Option<Finding> {
     Some(Finding { servers: leaderless, ..finding })
 }
 
-/// etcd tells its election timeout only through its shortest lease, which is one and a half times as long, rounded up.
+/// etcd does not report its election timeout. But its shortest lease is one and a half election timeouts, rounded up.
 async fn failover(member: &Member, request_limit: Duration) -> Finding {
     const DEFAULT_SHORTEST: Duration = Duration::from_secs(2);
 
-    // A follower waits for up to two timeouts. A third is for the election.
+    // A follower waits for up to two timeouts. With one more for the election, that is two shortest leases.
     let after = |shortest: Duration| Failover::new(shortest.saturating_mul(2), request_limit);
     // The lease has no keys, and expires by itself.
     match member.ask(member.client.clone().lease_grant(1, None)).await {
@@ -136,7 +136,7 @@ async fn failover(member: &Member, request_limit: Duration) -> Finding {
             let found = format!("election timeout of at most {}ms", shortest.as_millis() * 2 / 3);
             after(shortest).finding(found)
         }
-        Err(why) => after(DEFAULT_SHORTEST).not_told(why, "the default --election-timeout"),
+        Err(why) => after(DEFAULT_SHORTEST).unreported(why, "the default --election-timeout"),
     }
 }
 
@@ -161,8 +161,8 @@ fn topology(count: usize, working: usize, named: usize, answered: usize) -> Find
 }
 
 /// In older versions, a leader that was stopped for longer than a ttl may revoke leases that the new leader has renewed
-/// (etcd-io/etcd#15247). A single member has no successor. Without the number of `voters`, that of the `named`
-/// endpoints is a hint.
+/// (etcd-io/etcd#15247). A single member has no successor. If the number of `voters` is unknown, the number of `named`
+/// endpoints serves as an estimate.
 fn version(found: &str, voters: Option<usize>, named: usize) -> Finding {
     let mut parts = found.split(['.', '-']).map(|part| part.parse::<u32>().unwrap_or(0));
     let parts = [(); 3].map(|()| parts.next().unwrap_or(0));

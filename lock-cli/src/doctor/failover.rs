@@ -40,12 +40,13 @@ impl Failover {
     /// The ttl that is enough even if the outage begins just before a renewal.
     pub(super) fn ttl(self) -> Duration {
         let needed = self.outage + self.request_limit + PAUSE;
-        // Of 300 parts of the ttl, 100 have passed and 3 are drift. The grace takes at most another 100.
+        // When the outage begins, up to a third of the ttl has passed, and 1 % is reserved for drift. That leaves
+        // 197/300 for the outage and the grace. The grace is at most another third, which leaves at least 97/300.
         let ttl = ((needed + GRACE) * 300 / 197).min(needed * 300 / 97);
         Duration::from_secs(seconds(ttl).next_multiple_of(STEP))
     }
 
-    /// For an outage that follows from the settings in `found`.
+    /// The finding if the store reports its settings, which `found` describes.
     pub(super) fn finding(self, found: String) -> Finding {
         let (outage, ttl) = (seconds(self.outage), seconds(self.ttl()));
         let takes = format!("replacing a silent server takes about {outage}s");
@@ -57,8 +58,9 @@ impl Failover {
         Finding::note(CHECK, found, meaning).fix(format!("use --ttl {ttl}s"))
     }
 
-    /// For an outage that follows from the `assumed` settings. It hides no danger, so it does not count as unchecked.
-    pub(super) fn not_told(self, why: impl Display, assumed: &str) -> Finding {
+    /// The finding if the store does not report its settings, so that they are `assumed`. This check never finds a
+    /// danger, so it does not count as unchecked.
+    pub(super) fn unreported(self, why: impl Display, assumed: &str) -> Finding {
         let meaning =
             format!("a lock may be lost while a silent server is replaced, which takes an unknown time ({why})");
         Finding::note(CHECK, "not told", meaning)

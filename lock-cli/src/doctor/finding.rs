@@ -15,6 +15,7 @@ const WIDTH: u16 = 120;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Finding {
     pub(super) level: Level,
+    /// Programs match this name in the JSON, so it never changes.
     pub(super) check: &'static str,
     pub(super) found: String,
     /// The servers with this property; empty if it belongs to the whole store.
@@ -34,7 +35,7 @@ pub(super) struct Finding {
 #[serde(rename_all = "lowercase")]
 pub(super) enum Level {
     Ok,
-    /// A limit of this kind of store, or something that costs time but no lock.
+    /// A limitation of this kind of store, or a problem that only costs time.
     Note,
     /// It endangers locks, and can be corrected.
     Danger,

@@ -10,7 +10,7 @@ use super::finding::Finding;
 pub(super) const STRATEGIES: &[(&str, &str)] =
     &[("kubernetes", "fencing tokens grow, unless the cluster's etcd is restored from a backup")];
 
-/// What does not work without a verb, for those that locks can do without.
+/// The verbs that locks can do without, each with the effect of its absence.
 const OPTIONAL: &[(&str, &str)] = &[
     ("delete", "the Lease of each name stays for ever"),
     ("list", "the Leases of crashed holders and of runs stay for ever, and `hasp status --all` fails"),
@@ -25,12 +25,12 @@ pub(super) async fn check(backend: Option<&Kubernetes>, clock_margin: Duration) 
     };
     let version = Finding::ok("version", &diagnosis.version, format!("the locks are Leases at {}", diagnosis.server));
     let mut findings = vec![version.unless("somebody changes or deletes its Lease")];
-    findings.extend(rights(&diagnosis));
+    findings.extend(permissions(&diagnosis));
     findings.push(clock(diagnosis.time, clock_margin).unless("an API server's clock is wrong by more than the margin"));
     findings
 }
 
-fn rights(Diagnosis { missing_verbs, role, .. }: &Diagnosis) -> Vec<Finding> {
+fn permissions(Diagnosis { missing_verbs, role, .. }: &Diagnosis) -> Vec<Finding> {
     let missing = |verb: &&str| {
         let found = format!("no `{verb}` on all Leases");
         match OPTIONAL.iter().find(|(optional, _)| optional == verb) {
@@ -41,7 +41,7 @@ fn rights(Diagnosis { missing_verbs, role, .. }: &Diagnosis) -> Vec<Finding> {
     let mut others = missing_verbs.iter().map(missing);
     let first = match others.next() {
         Some(first) => first.fix(format!("bind this Role to the user: {role}")),
-        None => Finding::ok("rights", "all", "this user has every right that locks use"),
+        None => Finding::ok("rights", "all", "this user has every permission that locks use"),
     };
     [first].into_iter().chain(others).collect()
 }
@@ -51,11 +51,11 @@ fn clock(time: Option<SystemTime>, margin: Duration) -> Finding {
     let Some(time) = time else {
         let meaning = "a crashed holder's lock looks held for ever, except to a client that waits for a whole lease";
         return Finding::danger("clock", "not told", meaning)
-            .fix("let the proxy before the server pass the header Date");
+            .fix("let the proxy in front of the server pass on the Date header");
     };
     let difference = SystemTime::now().duration_since(time).unwrap_or_else(|ahead| ahead.duration());
     let margin_text = humantime::format_duration(margin);
-    // The server tells whole seconds.
+    // The server reports whole seconds.
     if difference <= margin.saturating_add(Duration::from_secs(2)) {
         let meaning = format!("a new client takes over from a crashed holder {margin_text} after the end of its lease");
         return Finding::ok("clock", "about the same as here, on the server that answered", meaning);

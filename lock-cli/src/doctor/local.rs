@@ -11,62 +11,62 @@ use nix::unistd::{AccessFlags, eaccess};
 
 use super::finding::Finding;
 
-/// The strategies that can use a folder, and what is special about each.
+/// The strategies that can use a directory, and what is special about each.
 pub(super) const STRATEGIES: &[(&str, &str)] =
-    &[("local", "fencing tokens grow, unless the folder loses its data and the clock goes back")];
+    &[("local", "fencing tokens grow, unless the directory loses its data and the clock goes back")];
 
-/// Folders that the system empties by itself.
+/// Directories that the system empties by itself.
 const TEMPORARY: [&str; 4] = ["/tmp", "/var/tmp", "/run", "/dev/shm"];
 
 pub(super) fn check(named: Option<&Path>, is_open: bool) -> Vec<Finding> {
-    // It may be on a network file system that never answers.
+    // A directory that could not be opened may be on a network file system that hangs.
     if !is_open {
         return Vec::new();
     }
-    let meaning = "only processes on this machine that use this folder exclude each other";
+    let meaning = "only processes on this machine that use this directory exclude each other";
     let topology = Finding::note("topology", "one machine", meaning).fix("for several machines, use a server");
     let found = named.map_or_else(|| "the default folder of this user".to_owned(), |named| named.display().to_string());
-    let folder = || named.map_or_else(Local::default_folder, |named| Ok(named.to_owned())).map_err(io::Error::other);
-    let persistence = folder().and_then(|folder| persistence(&folder, found));
-    let rights = folder().and_then(|folder| rights(&folder));
+    let directory = || named.map_or_else(Local::default_folder, |named| Ok(named.to_owned())).map_err(io::Error::other);
+    let persistence = directory().and_then(|directory| persistence(&directory, found));
+    let permissions = directory().and_then(|directory| permissions(&directory));
     vec![
         topology,
-        persistence.unwrap_or_else(|error| Finding::unchecked("persistence", error)).unless("the folder is deleted"),
-        rights.unwrap_or_else(|error| Finding::unchecked("rights", error)),
+        persistence.unwrap_or_else(|error| Finding::unchecked("persistence", error)).unless("the directory is deleted"),
+        permissions.unwrap_or_else(|error| Finding::unchecked("rights", error)),
     ]
 }
 
-fn persistence(folder: &Path, found: String) -> io::Result<Finding> {
-    let (real, file_system) = (folder.canonicalize()?, statfs(folder)?.filesystem_type());
-    let on_disk = "use a folder on a disk, such as one below /var/lib";
+fn persistence(directory: &Path, found: String) -> io::Result<Finding> {
+    let (real, file_system) = (directory.canonicalize()?, statfs(directory)?.filesystem_type());
+    let on_disk = "use a directory on a disk, such as one below /var/lib";
     let (meaning, fix) = if file_system == TMPFS_MAGIC {
-        ("this folder is in memory (tmpfs), so a reboot deletes its locks and its records of runs", on_disk)
-    } else if TEMPORARY.iter().any(|temporary| folder.starts_with(temporary) || real.starts_with(temporary)) {
-        ("the system may empty this folder, and a service may see another one there", on_disk)
+        ("this directory is in memory (tmpfs), so a reboot deletes its locks and its records of runs", on_disk)
+    } else if TEMPORARY.iter().any(|temporary| directory.starts_with(temporary) || real.starts_with(temporary)) {
+        ("the system may empty this directory, and a service may see a private one at this path", on_disk)
     } else if file_system == OVERLAYFS_SUPER_MAGIC {
-        ("this folder is on overlayfs, so a new container starts without its locks and records", "use a volume")
+        ("this directory is on overlayfs, so a new container starts without its locks and records", "use a volume")
     } else {
         return Ok(Finding::ok(
             "persistence",
             found,
-            "this folder is neither in memory nor among the usual temporary ones",
+            "this directory is neither in memory nor among the usual temporary ones",
         ));
     };
     Ok(Finding::note("persistence", found, meaning).fix(fix))
 }
 
-/// A lock keeps the rights that the folder had when its key was created. The test lock has a new key, so it does not
-/// show whether the older ones can be used.
-fn rights(folder: &Path) -> io::Result<Finding> {
-    let writers = folder.metadata()?.mode() & 0o022;
+/// A lock keeps the permissions that the directory had when its key was created. The test lock has a new key, so it
+/// does not show whether the older ones can be used.
+fn permissions(directory: &Path) -> io::Result<Finding> {
+    let writers = directory.metadata()?.mode() & 0o022;
     let fix = format!(
-        "as root in the store's folder, run `chown -R --reference=. . && chmod -R u{}{}+rwX .`, and repeat any setfacl \
-         with -R",
+        "as root in the store's directory, run `chown -R --reference=. . && chmod -R u{}{}+rwX .`, and repeat any \
+         setfacl with -R",
         if writers & 0o020 == 0 { "" } else { "g" },
         if writers & 0o002 == 0 { "" } else { "o" },
     );
-    let mut finding = Finding::ok("rights", "read and write", "this user can use every lock in the folder");
-    let mut paths = children(folder, |name| name.len() == 2 && name.bytes().all(|digit| digit.is_ascii_hexdigit()))?;
+    let mut finding = Finding::ok("rights", "read and write", "this user can use every lock in the directory");
+    let mut paths = children(directory, |name| name.len() == 2 && name.bytes().all(|digit| digit.is_ascii_hexdigit()))?;
     while let Some(path) = paths.pop() {
         let Some(found) = unless_gone(path.symlink_metadata())? else { continue };
         let enter = if found.is_dir() { AccessFlags::X_OK } else { AccessFlags::empty() };
@@ -75,19 +75,19 @@ fn rights(folder: &Path) -> io::Result<Finding> {
             return Ok(Finding::danger("rights", path.display().to_string(), meaning).fix(fix));
         }
         if found.mode() & writers != writers {
-            let meaning = "other users of the folder have no access here, and so cannot use some locks";
+            let meaning = "other users of the directory have no access here, and so cannot use some locks";
             finding = Finding::note("rights", path.display().to_string(), meaning).fix(&fix);
         }
         if found.is_dir() {
-            // A hidden folder is still being prepared.
+            // A hidden directory is still being prepared.
             paths.extend(unless_gone(children(&path, |name| !name.starts_with('.')))?.unwrap_or_default());
         }
     }
     Ok(finding)
 }
 
-fn children(folder: &Path, wanted: fn(&str) -> bool) -> io::Result<Vec<PathBuf>> {
-    let all = fs::read_dir(folder)?.collect::<io::Result<Vec<_>>>()?;
+fn children(directory: &Path, wanted: fn(&str) -> bool) -> io::Result<Vec<PathBuf>> {
+    let all = fs::read_dir(directory)?.collect::<io::Result<Vec<_>>>()?;
     Ok(all.iter().filter(|child| child.file_name().to_str().is_some_and(wanted)).map(fs::DirEntry::path).collect())
 }
 

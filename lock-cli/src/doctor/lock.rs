@@ -1,4 +1,4 @@
-//! What a test lock shows: missing rights, and how long a request takes.
+//! What a test lock shows: missing permissions, and how long a request takes.
 
 use std::process;
 use std::sync::Arc;
@@ -12,15 +12,15 @@ use crate::failure::for_users;
 use crate::holder;
 
 /// How long to wait for the test lock. Nobody else wants it.
-const LIMIT: Duration = Duration::from_secs(5);
+const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the test lock stays if this process is killed.
 const TTL: Duration = Duration::from_secs(5);
 /// How many requests are measured. Their median does not depend on the first one, which may open a connection.
-const MEASURED: usize = 15;
+const SAMPLES: usize = 15;
 /// A slower store deserves a longer lease.
 const SLOW: Duration = Duration::from_millis(100);
-/// How long a listing may take. A missing right is reported sooner.
-const LISTING: Duration = Duration::from_secs(1);
+/// How long a listing may take. A missing permission is reported sooner.
+const LIST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Acquires, renews and releases a lock, and does what `hasp status` and `hasp unlock` do.
 pub(super) async fn check(backend: &Arc<dyn Backend>) -> Vec<Finding> {
@@ -32,7 +32,7 @@ pub(super) async fn check(backend: &Arc<dyn Backend>) -> Vec<Finding> {
     let took = began.elapsed();
     let done = format!("done in {}", rounded(took));
     let mut findings = vec![Finding::ok("test lock", done, "this user may acquire, renew and release locks")];
-    findings.extend(check_operator_rights(backend, &key).await);
+    findings.extend(check_operator_permissions(backend, &key).await);
     findings.push(measure(backend, &key).await.unwrap_or_else(|error| Finding::unchecked("round trip", error)));
     findings
 }
@@ -43,24 +43,24 @@ async fn try_lock(backend: &Arc<dyn Backend>, key: &LockKey) -> Result<(), Error
     // Renewed, because ZooKeeper refuses a fixed lease that is longer than half of its session.
     let lease = Lease::renewed(TTL.max(request_limit.saturating_mul(2)).max(backend.guarantees().min_ttl));
     let locks = Locks::with_options(Arc::clone(backend), options);
-    let guard = locks.lock(key)?.with_lease(lease).acquire_within(LIMIT.max(request_limit)).await?;
+    let guard = locks.lock(key)?.with_lease(lease).acquire_within(ACQUIRE_TIMEOUT.max(request_limit)).await?;
     // A longer lease than before needs a request, as a renewal does.
     guard.extend(lease.ttl() * 2).await?;
     guard.release().await?;
     Ok(())
 }
 
-/// The rights that only `hasp status` and `hasp unlock` need.
-async fn check_operator_rights(backend: &Arc<dyn Backend>, key: &LockKey) -> Vec<Finding> {
-    let listed = tokio::time::timeout(LISTING, backend.list(key.as_str())).await;
+/// The permissions that only `hasp status` and `hasp unlock` need.
+async fn check_operator_permissions(backend: &Arc<dyn Backend>, key: &LockKey) -> Vec<Finding> {
+    let listed = tokio::time::timeout(LIST_TIMEOUT, backend.list(key.as_str())).await;
     let tried = [
         ("status", backend.inspect(key).await.err()),
-        // A listing that takes long is allowed.
+        // A listing that times out was not refused, so the user has the permission.
         ("status --all", listed.ok().and_then(Result::err)),
         ("unlock", backend.force_release(key).await.err()),
     ];
     let failed = tried.into_iter().filter_map(|(command, error)| Some((command, error?)));
-    // Some strategies cannot list their locks, which is no question of rights.
+    // Some strategies cannot list their locks, whatever the permissions.
     let failed = failed.filter(|(_, error)| error.kind() != ErrorKind::Unsupported);
     let findings = failed.map(|(command, error)| {
         let meaning = format!("locks work, but `hasp {command}` does not: {}", for_users(&error));
@@ -70,14 +70,14 @@ async fn check_operator_rights(backend: &Arc<dyn Backend>, key: &LockKey) -> Vec
 }
 
 async fn measure(backend: &Arc<dyn Backend>, key: &LockKey) -> Result<Finding, Error> {
-    let mut times = Vec::with_capacity(MEASURED);
-    for _ in 0..MEASURED {
+    let mut times = Vec::with_capacity(SAMPLES);
+    for _ in 0..SAMPLES {
         let began = Instant::now();
         backend.inspect(key).await?;
         times.push(began.elapsed());
     }
     times.sort_unstable();
-    let median = times[MEASURED / 2];
+    let median = times[SAMPLES / 2];
     let found = rounded(median);
     Ok(if median < SLOW {
         Finding::ok("round trip", found, "short compared with a lease of 30s")
@@ -87,7 +87,7 @@ async fn measure(backend: &Arc<dyn Backend>, key: &LockKey) -> Result<Finding, E
     })
 }
 
-/// With two or three digits, because the rest is chance.
+/// Formats a time with two or three digits, because further digits are noise.
 fn rounded(time: Duration) -> String {
     match time.as_micros() {
         micros @ 0..1_000 => format!("{micros}us"),

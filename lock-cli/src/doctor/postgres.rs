@@ -68,7 +68,8 @@ pub(super) async fn check(store: &Postgres) -> Vec<Finding> {
     let connected = Session::connect(&store.url(), options).with_subscriber(NoSubscriber::new()).await;
     let (settings, upkeep) = match connected.map_err(|error| for_users(&error)) {
         Ok(mut connection) => {
-            // The first answer through a pooler may wait for a login, which would look like a wrong clock.
+            // This query comes first, because the first answer through a pooler may wait for a login. In the query for
+            // the settings, that delay would look like a wrong clock.
             let upkeep = within(limit, check_upkeep(&mut connection)).await;
             (within(limit, check_settings(&mut connection, store)).await, upkeep)
         }
@@ -134,7 +135,7 @@ fn transactions(oldest: Duration, sees_all: bool) -> Finding {
         return Finding::note("transactions", found, meaning).fix("find it in pg_stat_activity, and end it");
     }
     if !sees_all {
-        return Finding::unchecked("transactions", "this user does not see those of other users")
+        return Finding::unchecked("transactions", "this user cannot see the transactions of other users")
             .fix("grant it pg_read_all_stats");
     }
     Finding::ok("transactions", "none is old", "no session of this database has kept old versions of rows for an hour")
@@ -181,8 +182,7 @@ fn persistence(waits_for_disk: bool) -> Finding {
 
 fn wake_up(has_pooler: bool) -> Finding {
     if has_pooler {
-        let meaning =
-            "a pooler delivers no messages, so waiters ask again and again, and get a free lock a little later";
+        let meaning = "a pooler delivers no messages, so waiters poll, and get a free lock a little later";
         return Finding::note("wake-up", "by polling", meaning).fix("name the server itself, without the pooler");
     }
     Finding::ok("wake-up", "by messages", "the URL has no pooler=true, so waiters listen for releases")

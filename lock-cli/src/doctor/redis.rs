@@ -70,7 +70,7 @@ pub(super) async fn check_redlock(urls: &[String], access: &Access) -> Vec<Findi
             Finding::note("topology", found, meaning).fix("use three or five nodes")
         }
         _ if count % 2 == 0 => {
-            let meaning = format!("{spare} may fail, as with one node less");
+            let meaning = format!("only {spare} may fail, the same as with one node fewer");
             Finding::note("topology", found, meaning).fix("use an odd number of nodes")
         }
         _ => Finding::ok("topology", found, format!("a majority decides, so {spare} may fail")),
@@ -143,7 +143,7 @@ fn address_of(client: &Client) -> (String, u16) {
 /// Whether a release wakes the waiters.
 fn check_wake_up(backend: &dyn Backend) -> Finding {
     if backend.guarantees().wake_up == WakeUp::Poll {
-        let meaning = "waiters are not woken, so they ask again and again, and get a free lock a little later";
+        let meaning = "waiters are not woken, so they poll, and get a free lock a little later";
         let fix = "give this user the commands and channels of pub/sub: +@pubsub &hasp-released:* &hasp-granted:* \
                    &redisson_lock__channel:*";
         return Finding::note("wake-up", "by polling", meaning).fix(fix);

@@ -12,8 +12,8 @@ use lock_zookeeper::ZooKeeperOptions;
 
 use super::finding::Finding;
 
-/// From how many nodes on their number is reported. If they are the paths of locks, their list has about 2 MB, which is
-/// more than a Java client reads.
+/// This many nodes get a note. If they are the paths of locks, their list has about 2 MB, which is more than a Java
+/// client reads.
 const MANY_NODES: u64 = 100_000;
 
 /// How the answer of a working server begins.
@@ -24,7 +24,7 @@ const CHECKS: [&str; 4] = ["topology", "version", "nodes", "persistence"];
 
 /// The strategies that can use ZooKeeper, and what is special about each.
 pub(super) const STRATEGIES: &[(&str, &str)] =
-    &[("zookeeper", "waiters get it in the order of their arrival, and fencing tokens always grow")];
+    &[("zookeeper", "waiters get it in order, and fencing tokens grow, unless the data is lost or restored")];
 
 pub(super) async fn check(store: &ZooKeeper, connect_limit: Duration) -> Vec<Finding> {
     let (hosts, mut answers) = (&store.hosts, Vec::new());
@@ -90,14 +90,14 @@ fn topology(modes: &BTreeMap<String, usize>, named: usize) -> Finding {
 }
 
 fn version(found: &str) -> Finding {
-    // Followed by the commit and the date.
+    // The commit and the date follow the number.
     let number = found.split(['-', ',']).next().unwrap_or_default();
     let parts: Vec<u32> = number.split('.').map_while(|part| part.parse().ok()).collect();
     let meaning = "locks need 3.5 or newer";
     match *parts {
         [major, minor, ..] if (major, minor) < (3, 5) => Finding::danger("version", number, meaning).fix("upgrade it"),
         [_, _, ..] => Finding::ok("version", number, meaning),
-        _ => Finding::note("version", number, format!("this is no version number, and {meaning}")),
+        _ => Finding::note("version", number, format!("this is not a version number, and {meaning}")),
     }
 }
 
@@ -116,7 +116,7 @@ fn nodes(count: Option<u64>) -> Finding {
 
 /// The state of a server, or why it reports none.
 async fn state(host: &str, options: &ZooKeeperOptions) -> Result<String, String> {
-    // The only command of this kind that a server allows by default.
+    // This sends `srvr`, the only four-letter command that a server allows by default.
     let answer = lock_zookeeper::ZooKeeper::server_report(host, options).await.map_err(|error| error.to_string())?;
     if answer.contains(VERSION) {
         return Ok(answer);

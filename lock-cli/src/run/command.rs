@@ -59,8 +59,8 @@ impl StartedCommand {
         self.terminate_unreached(Signal::SIGTERM);
     }
 
-    /// Sends SIGTERM to each process that has not got `sent`, or ignores it. Many programs take a second signal as the
-    /// order to skip their clean-up.
+    /// Sends SIGTERM to each process that has not received `sent`, or ignores it. The others get none, because many
+    /// programs take a second signal as the order to skip their clean-up.
     pub(super) fn terminate_unreached(self, sent: Signal) {
         for pid in descendants::all() {
             if !self.forwards_signals && (getpgid(Some(pid)) != Ok(self.group) || is_ignored_by(pid, sent)) {
@@ -92,8 +92,8 @@ pub(crate) struct ExecuteOptions {
     words: Vec<OsString>,
 }
 
-/// Replaces this process by the command. The kernel kills the command if the supervisor ends. A process can request that
-/// only for itself, so this step cannot be left to the supervisor.
+/// Replaces this process by the command. The kernel kills the command if the supervisor ends. A process can request
+/// that only for itself, so this step cannot be left to the supervisor.
 pub(super) fn execute(options: &ExecuteOptions) -> Result<u8, Failure> {
     let failed = |error| Failure::of_system("cannot prepare the command", &error);
     set_pdeathsig(Signal::SIGKILL).map_err(|error| failed(error.into()))?;

@@ -8,7 +8,7 @@ use std::path::Path;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, getpid, gettid};
 
-/// The processes below this thread; other threads start only login plug-ins. A look at all processes of a busy machine
+/// The descendants of this thread. Other threads start only login plug-ins. Scanning all processes of a busy machine
 /// can take longer than the rest of the lease, so it is only the fallback for a kernel without `CONFIG_PROC_CHILDREN`.
 pub(super) fn all() -> Vec<Pid> {
     if Path::new("/proc/thread-self/children").exists() {

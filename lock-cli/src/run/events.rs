@@ -1,4 +1,4 @@
-//! What happens to `hasp run` from outside, for the supervisor: signals, and the ends and stops of its children.
+//! The events that the supervisor handles: signals, and children that end or stop.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -44,8 +44,8 @@ impl Exit {
     }
 }
 
-/// The events. Use it only on the main thread, which starts the command and adopts its orphans. The children of other
-/// threads are login plug-ins, for which the store's client waits itself.
+/// The source of events. Use it only on the main thread, which starts the command and adopts its orphans. The children
+/// of other threads are login plug-ins, for which the store's client waits itself.
 pub(super) struct Events {
     /// Keeps the channel open.
     _sender: mpsc::Sender<Event>,
@@ -56,7 +56,8 @@ pub(super) struct Events {
 }
 
 impl Events {
-    /// Starts to read the signals that the launcher passes on, from a pipe of which only the launcher has the other end.
+    /// Starts to read the signals that the launcher passes on, from a pipe of which only the launcher has the other
+    /// end.
     pub(super) fn of_launcher(mut passed_on: File) -> io::Result<Self> {
         let (sender, receiver) = mpsc::channel(16);
         let events = sender.clone();
@@ -78,7 +79,7 @@ impl Events {
     pub(super) fn watch_children(&mut self) -> io::Result<()> {
         if self.child_signal.is_none() {
             let signal = Arc::clone(self.child_signal.insert(Arc::default()));
-            // Every thread has inherited a mask that blocks it.
+            // Every thread has inherited a mask that blocks SIGCHLD, so only this call receives it.
             thread::Builder::new().spawn(move || {
                 while SigSet::from(Signal::SIGCHLD).wait().is_ok() {
                     signal.notify_one();

@@ -1,4 +1,4 @@
-//! The locks under which the command runs: what it learns of them, when they end, and their release.
+//! The locks under which the command runs: their environment variables, their deadlines, and their release.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -63,9 +63,10 @@ impl Held {
         self.lost().unwrap_or(first)
     }
 
-    /// Releases the locks after `delay`. Returns false if the store had lost one while the command ran. It cannot tell
-    /// that if the locks are `kept_here` for the delay, because it may have lost them later. Without a
-    /// delay, it waits for the store for at most `limit`.
+    /// Releases the locks after `delay`. Without a delay, it waits for the store for at most `limit`.
+    ///
+    /// Returns false if the store had lost a lock while the command ran. `kept_here` means that this process holds the
+    /// locks during the delay. A missing lock then does not count, because it may have been lost after the command.
     pub(super) async fn release(self, delay: Duration, kept_here: bool, limit: Duration) -> bool {
         let releases = self.0.into_guards().into_iter().map(async |guard| {
             let (key, deadline) = (guard.key().clone(), guard.deadline());

@@ -23,7 +23,7 @@ pub(super) const EXAMPLES: &str = "\
 Examples:
   hasp run backup -- /usr/local/bin/backup --full
 
-  # in the crontab of each machine, so that one of them runs it; in a shell, write % for \\%
+  # in each machine's crontab, so that one of them runs the job; only a crontab needs \\ before %
   HASP_STORE=redis://redis.internal
   PATH=/usr/local/bin:/usr/bin:/bin
   0 3 * * * hasp run -q --at-most-once $(date +\\%F) --keep 2d --wait 1h --max-hold 12h job -- ./job
@@ -45,7 +45,7 @@ Environment of the command:
   HASP_KEY               the name of the lock
   HASP_FENCING_TOKEN     a number that grows with each holder, so that a resource can
                          refuse the late writes of an earlier one
-  HASP_FENCING_TOKENS    that token, and then one for each --also, with spaces between
+  HASP_FENCING_TOKENS    that token, and then one for each --also, separated by spaces
   HASP_DEADLINE_UNIX_MS  when the lock ends if it is never renewed, in Unix milliseconds
   HASP_STORE             the store, without its password
 
@@ -61,7 +61,7 @@ Every other exit code is the command's own.";
 
 /// Gives a common option its line in the short help, and leaves the others to the long help.
 pub(super) fn shorten(option: Arg) -> Arg {
-    // The manual page has no text for an option that has only a hidden short help.
+    // Each option needs a long help, because the manual page leaves out a short help that is hidden.
     let full = option.get_long_help().or_else(|| option.get_help()).cloned().unwrap_or_default();
     match COMMON.iter().find(|(id, _)| option.get_id() == id) {
         Some((_, line)) => option.long_help(full).help(line),

@@ -40,7 +40,7 @@ const INTERRUPTED: u8 = 130;
 
 pub(super) fn run(store: &Store) -> Result<u8, Failure> {
     let failed = |error: io::Error| Failure::of_system("cannot start the process that holds the lock", &error);
-    // Numbers of processes from another namespace would lead to the wrong processes.
+    // Process ids from another namespace would lead to the wrong processes.
     if fs::read_link("/proc/self").ok() != Some(getpid().to_string().into()) {
         let message = "`hasp run` finds the processes of its command in /proc; mount the /proc of this PID namespace";
         return Err(Failure::new(SYSTEM, message));
@@ -80,7 +80,7 @@ impl Launcher {
                 }
                 Signal::SIGTSTP if is_from_supervisor => self.suspend_job()?,
                 Signal::SIGINT if is_from_supervisor => {
-                    // Only the command's group got the Ctrl-C. Without the command, this group would have got it.
+                    // The command had the terminal, so only its group got the Ctrl-C. The shell's job needs it too.
                     self.is_interrupted = true;
                     killpg(getpgrp(), Signal::SIGINT)?;
                 }
@@ -92,8 +92,8 @@ impl Launcher {
         }
     }
 
-    /// Collects the children that have ended. The first process of a container has more than the supervisor. Returns the
-    /// exit code when the supervisor has ended.
+    /// Collects the children that have ended. As the first process of a container, the launcher also adopts orphans.
+    /// Returns the exit code when the supervisor has ended.
     fn reap(&self) -> io::Result<Option<u8>> {
         loop {
             match waitpid(None, Some(WaitPidFlag::WNOHANG | WaitPidFlag::WUNTRACED))? {
@@ -102,7 +102,7 @@ impl Launcher {
                 }
                 WaitStatus::Signaled(pid, signal, _) if pid == self.supervisor => return Ok(Some(exit_code(signal))),
                 WaitStatus::Stopped(pid, _) if pid == self.supervisor => {
-                    // A supervisor that stands still does not stop the command when the lease ends.
+                    // A stopped supervisor could not stop the command when the lease ends.
                     let _ = kill(pid, Signal::SIGCONT);
                 }
                 WaitStatus::StillAlive => return Ok(None),
@@ -111,7 +111,7 @@ impl Launcher {
         }
     }
 
-    /// The supervisor may have ended already.
+    /// Ignores errors, because the supervisor may have ended already.
     fn tell_supervisor(&mut self, signal: Signal) {
         let _ = self.passed_on.write_all(&[signal as u8]);
     }

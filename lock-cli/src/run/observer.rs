@@ -1,8 +1,9 @@
 //! A process in the command's group that notices the signals which bypass the launcher, such as Ctrl-C while the
 //! command has the terminal. A command that handles one may exit with 0, as if it had done its work.
 //!
-//! The kernel signals a whole group before any of its processes can end, and delivers lower numbers first. So the
-//! observer has seen each such signal when the supervisor dismisses it. Its exit code names the last one.
+//! The kernel signals a whole group before any of its processes can end, and delivers signals with lower numbers first.
+//! The supervisor dismisses the observer with SIGCHLD, which has a higher number than the interrupting signals. So the
+//! observer has seen them by then, and its exit code names the last one.
 
 use std::io;
 

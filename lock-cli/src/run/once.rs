@@ -16,7 +16,8 @@ use crate::acquire::{AcquireOptions, Client, Schedule, Waiter};
 use crate::duration;
 use crate::failure::{Failure, NOT_OBTAINED, for_users};
 
-/// How long a holder whose label names no run gets to write the record, before the run counts as missed.
+/// If the holder's label names no run, it may still be about to record this one. The run counts as missed only if there
+/// is no record after this time.
 const TIME_TO_RECORD: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug, Args)]
@@ -27,18 +28,18 @@ pub(super) struct OnceOptions {
     #[arg(requires = "keep", conflicts_with_all = ["restart", "shared", "permits"])]
     at_most_once: Option<String>,
     /// Record the run with this id after the command has exited with 0. If it is recorded already, skip the command and
-    /// exit with 75. A machine that waits for the lock repeats a command that fails or is interrupted.
+    /// exit with 75. If the command fails or is interrupted, a machine that is waiting for the lock repeats it.
     #[arg(long, value_name = "ID", value_parser = parse_id, group = "once")]
     #[arg(requires = "keep", conflicts_with_all = ["restart", "shared", "permits"])]
     at_least_once: Option<String>,
-    /// How long the store keeps the record of a run: well beyond the latest start on any machine, and its wait for
-    /// the lock.
+    /// How long the store keeps the record of a run. The record must still exist when the last machine has started and
+    /// has waited for the lock, so choose a generous time.
     #[arg(long, value_name = "DURATION", value_parser = duration::parse_ttl, requires = "once")]
     keep: Option<Duration>,
 }
 
 impl OnceOptions {
-    /// Whether a command that cannot start would use up its run.
+    /// Whether the run is recorded before the command starts. Then even a command that cannot start is not repeated.
     pub(super) const fn records_first(&self) -> bool {
         self.at_most_once.is_some()
     }
@@ -48,7 +49,7 @@ impl OnceOptions {
         self.at_least_once.is_some()
     }
 
-    /// Warns if the id is not what it seems to be.
+    /// Warns if the id has invisible characters or surrounding quotes.
     pub(super) fn check(&self) {
         if let Some(id) = self.id() {
             input::warn_of_extras("the id", id);
@@ -59,15 +60,15 @@ impl OnceOptions {
     pub(super) fn record(&self, locks: &Locks, key: &LockKey) -> Result<Option<Record>, Failure> {
         let Some((id, keep)) = self.id().zip(self.keep) else { return Ok(None) };
         let record = locks.lock(key)?.once(id, keep)?.record_key().clone();
-        // Later, the record of a machine that began at the same time may have come and gone.
+        // After `keep`, the record of another machine may have expired, so a later start could repeat the run.
         let latest_start = self.records_first().then(|| Moment::now().saturating_add(keep));
         let schedule = Schedule { record, keep, latest_start };
-        Ok(Some(Record { key: key.clone(), id: id.to_owned(), schedule, is_first: self.records_first() }))
+        Ok(Some(Record { key: key.clone(), id: id.to_owned(), schedule, records_first: self.records_first() }))
     }
 
     /// Adds the key of the record to a label, if it fits. So other machines see which run holds the lock.
     pub(super) fn label(&self, label: String, key: &LockKey) -> String {
-        let with_run = self.id().map(|id| label.clone() + &end_of_label(key, id));
+        let with_run = self.id().map(|id| label.clone() + &label_suffix(key, id));
         with_run.filter(|label| label.len() <= Options::MAX_LABEL_LEN).unwrap_or(label)
     }
 
@@ -86,8 +87,8 @@ fn parse_id(text: &str) -> Result<String, String> {
     }
 }
 
-/// Other clients compare this, so it must stay as it is.
-fn end_of_label(key: &LockKey, id: &str) -> String {
+/// Other clients compare this suffix of a label, so its format must not change.
+fn label_suffix(key: &LockKey, id: &str) -> String {
     format!(" for {key}{RECORD_SEPARATOR}{id}")
 }
 
@@ -97,7 +98,7 @@ pub(super) struct Record {
     id: String,
     schedule: Schedule,
     /// Whether it is written before the command.
-    is_first: bool,
+    records_first: bool,
 }
 
 impl Record {
@@ -132,7 +133,7 @@ impl Record {
     ///
     /// If the future is dropped, `--at-most-once` may have recorded the run.
     pub(super) async fn begin(&self, locks: &Locks, held: &Held) -> Result<(), Failure> {
-        if !self.is_first {
+        if !self.records_first {
             return self.skip_if_recorded(locks).await;
         }
         let in_time = || if self.time_to_start().is_zero() { Err(self.too_late()) } else { Ok(()) };
@@ -141,12 +142,14 @@ impl Record {
         if self.once(locks)?.record().await? { in_time() } else { Err(self.skipped()) }
     }
 
-    /// Records a command that has exited with 0, unless that was done before it started. One that `signal` has asked to
-    /// stop may exit with 0 before its work is done.
+    /// Records the run after its command has exited with 0, unless it was recorded at the start. After a `signal` it
+    /// only warns, because an interrupted command may exit with 0 before its work is done.
     pub(super) async fn succeeded(&self, locks: &Locks, held: &Held, signal: Option<Signal>) {
         let cause = match (signal, held.check().and_then(|()| self.once(locks))) {
-            (Some(signal), _) if self.is_first => return self.warn_unfinished(&format!("was interrupted by {signal}")),
-            _ if self.is_first => return,
+            (Some(signal), _) if self.records_first => {
+                return self.warn_unfinished(&format!("was interrupted by {signal}"));
+            }
+            _ if self.records_first => return,
             (Some(signal), _) => format!("the command got {signal}"),
             (None, Err(lost)) => lost.to_string(),
             (None, Ok(once)) => match once.record_within(held.remaining()).await {
@@ -163,7 +166,7 @@ impl Record {
 
     /// Reports a command that has not succeeded. cron mails only output, and the command may have printed none.
     pub(super) fn warn_unfinished(&self, how: &str) {
-        if self.is_first {
+        if self.records_first {
             tracing::warn!("{self} {how}, and no machine repeats it; {}", self.how_to_repeat());
         } else {
             tracing::warn!("{self} {how}; it is repeated only if another machine still waits for it");
@@ -184,19 +187,22 @@ impl Record {
 
     /// Ends a run whose lock was `busy`. That is an ordinary skip only if another machine has this run.
     async fn give_up(&self, locks: &Locks, keys: &[LockKey], busy: &Failure) -> Failure {
-        // The holder comes before the record, because it writes the record before it releases the lock.
+        // A holder writes the record before it releases the lock. So reading the holder first, and then the record,
+        // cannot miss both.
         let first = keys.iter().min().unwrap_or(&self.key);
         let label = locks.backend().inspect(first).await.ok().and_then(|found| found.label).unwrap_or_default();
-        if let Some(holder) = label.strip_suffix(&end_of_label(&self.key, &self.id)) {
+        if let Some(holder) = label.strip_suffix(&label_suffix(&self.key, &self.id)) {
             return Failure::new(NOT_OBTAINED, format!("skipping {self}, because {holder} holds the lock for it"));
         }
         let has_another_run = label.contains(RECORD_SEPARATOR);
-        if self.is_first && !has_another_run {
+        if self.records_first && !has_another_run {
             sleep(TIME_TO_RECORD).await;
         }
         match locks.backend().inspect(&self.schedule.record).await {
             Ok(record) if record.held => self.skipped(),
-            Ok(_) if self.is_first || has_another_run => self.missed(format_args!("which no machine has done: {busy}")),
+            Ok(_) if self.records_first || has_another_run => {
+                self.missed(format_args!("which no machine has done: {busy}"))
+            }
             _ => self.missed(format_args!("which perhaps no machine has done: {busy}")),
         }
     }

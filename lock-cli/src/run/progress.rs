@@ -39,7 +39,7 @@ impl Progress {
         }
     }
 
-    /// Notes a signal that has reached the launcher or this process, but is no event yet.
+    /// Notes a signal that has reached the launcher or this process, but has not arrived as an event yet.
     pub(super) fn note_pending(&mut self, launcher: Pid) {
         let is_pending = |signal: &Signal| is_pending_in(launcher, *signal) || is_pending_in(getpid(), *signal);
         self.interruption = self.interruption.or_else(|| INTERRUPTING.into_iter().find(is_pending));

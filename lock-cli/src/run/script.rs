@@ -1,4 +1,4 @@
-//! Why a script does not start. The system says "No such file" also if only the script's interpreter is missing.
+//! Why a script does not start. The system says "No such file" even if only the script's interpreter is missing.
 
 use std::env;
 use std::ffi::OsStr;
@@ -31,7 +31,7 @@ pub(super) fn failure(program: &OsStr, error: &io::Error) -> Failure {
 
 /// Fails if `program` will certainly not start.
 pub(super) fn check_start(program: &OsStr) -> Result<(), Failure> {
-    // Without PATH, the system has folders of its own.
+    // Without PATH, the system searches default directories, which are unknown here.
     let Some(mut files) = candidates(program) else { return Ok(()) };
     files.retain(|path| path.exists());
     let Some(file) = files.iter().find(|path| path.is_file() && access(*path, AccessFlags::X_OK).is_ok()) else {
@@ -71,7 +71,7 @@ pub(super) fn check(program: &OsStr) {
     if line.starts_with("\u{feff}#!") {
         tracing::warn!(
             name: NO_DANGER,
-            "`{name}` may fail: a byte order mark (BOM) stands before its `#!`; save it without one"
+            "`{name}` may fail: a byte order mark (BOM) precedes its `#!`; save it without one"
         );
     } else if line.ends_with('\r') && line.strip_prefix("#!").is_some_and(|rest| rest.split_whitespace().count() > 1) {
         tracing::warn!(name: NO_DANGER, "`{name}` may fail: {CRLF}");
@@ -94,5 +94,5 @@ fn candidates(program: &OsStr) -> Option<Vec<PathBuf>> {
     if program.as_bytes().contains(&b'/') {
         return Some(vec![PathBuf::from(program)]);
     }
-    Some(env::split_paths(&env::var_os("PATH")?).map(|folder| folder.join(program)).collect())
+    Some(env::split_paths(&env::var_os("PATH")?).map(|directory| directory.join(program)).collect())
 }

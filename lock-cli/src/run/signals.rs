@@ -1,7 +1,7 @@
 //! The signals that `hasp run` passes on.
 //!
-//! They are blocked and read from a descriptor. A handler would not say who has sent a signal, and the launcher needs to
-//! know that.
+//! They are blocked and read from a descriptor. A handler would not say who has sent a signal, and the launcher needs
+//! to know that.
 
 use std::io;
 

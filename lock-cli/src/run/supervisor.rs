@@ -1,7 +1,7 @@
 //! The process that holds the lock. It starts the command, and stops it before the lease ends.
 //!
-//! It is the subreaper of the command: processes that the command leaves behind become its children, so that it can find
-//! and stop them. If the launcher is killed, it stops the command and releases the lock.
+//! It is the subreaper of the command: processes that the command leaves behind become its children, so that it can
+//! find and stop them. If the launcher is killed, it stops the command and releases the lock.
 
 use std::fs::File;
 use std::io::{self, ErrorKind};
@@ -20,9 +20,9 @@ use super::descendants;
 use super::events::{Event, Events, Exit};
 use super::held::Held;
 use super::launcher::{CANNOT_SUSPEND, LAUNCHER, release_pipes};
-use super::limits::{Limits, reason};
 use super::once::Record;
 use super::progress::Progress;
+use super::stopping::{StopTimes, reason};
 use super::terminal::Terminal;
 use super::{OnLost, Options};
 use crate::acquire::{Client, Waiter};
@@ -34,8 +34,8 @@ use crate::{duration, runtime};
 /// after another, and the command may be the first.
 const LATE_SIGNAL: Duration = Duration::from_millis(100);
 
-/// How long a signal waits for the record of a run that has succeeded. `docker stop` kills after 10 s.
-const RECORD_BEFORE_SIGNAL: Duration = Duration::from_secs(5);
+/// How long signals are deferred while a successful run is being recorded. `docker stop` kills after 10 s.
+const RECORD_GRACE: Duration = Duration::from_secs(5);
 
 /// How long `--restart` waits after a loss or a failure, so that another client can take over.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -50,7 +50,7 @@ pub(super) fn run(options: Options, store: Store, launcher: &str) -> Result<u8, 
         return Ok(Exit::Signal(Signal::SIGKILL).code());
     };
     set_child_subreaper(true).map_err(|error| failed(error.into()))?;
-    // The runtime of this thread starts the command: the kernel kills the command when the thread that started it ends.
+    // The main thread must start the command, because the kernel kills the command when its parent thread ends.
     let runtime = runtime::new().map_err(failed)?;
     let terminal = Terminal::open(job);
     let supervisor = Supervisor {
@@ -74,7 +74,7 @@ fn inherit(launcher: &str) -> io::Result<(File, Pid)> {
     let invalid = || io::Error::new(ErrorKind::InvalidInput, format!("{LAUNCHER} is set to `{launcher}`"));
     let (pipe, pid) = launcher.split_once(' ').ok_or_else(invalid)?;
     let (pipe, pid) = (pipe.parse::<RawFd>().map_err(|_| invalid())?, pid.parse().map_err(|_| invalid())?);
-    // The command must not inherit the pipe. A file that is opened here is closed when another program starts.
+    // The command must not inherit the pipe. Reopening it sets close-on-exec.
     let passed_on = File::open(format!("/proc/self/fd/{pipe}"))?;
     close(pipe)?;
     // Otherwise this process could not change the terminal's foreground group from the background.
@@ -122,7 +122,7 @@ impl Supervisor {
                 sleep(PAUSE).await;
             }
         };
-        let backend = match self.until_ended(connecting).await {
+        let backend = match self.interruptible(connecting).await {
             Ok(backend) => backend?,
             Err(exit) => return Ok(exit.code()),
         };
@@ -130,7 +130,7 @@ impl Supervisor {
         let label = acquire.label(&self.options.program_name(), self.launcher.as_raw() as u32);
         let mut client = acquire.client(&store, backend, &once.label(label, key));
         let outcome = self.run_under_lock(&mut client).await;
-        if let Err(error) = client.locks.shutdown_within(self.close_limit(&client.locks)).await {
+        if let Err(error) = client.locks.shutdown_within(self.close_timeout(&client.locks)).await {
             tracing::debug!(%error, "the connection was not closed cleanly");
         }
         outcome
@@ -142,7 +142,7 @@ impl Supervisor {
         let waiter = if self.options.restart { Waiter::Standby } else { Waiter::Ordinary };
         let mut is_repeated = false;
         loop {
-            if is_repeated && let Err(exit) = self.until_ended(sleep(PAUSE)).await {
+            if is_repeated && let Err(exit) = self.interruptible(sleep(PAUSE)).await {
                 return Ok(exit.code());
             }
             let acquired = async {
@@ -151,9 +151,9 @@ impl Supervisor {
                     None => acquire.acquire(client, &keys, waiter).await,
                 }
             };
-            let held = match self.until_ended(acquired).await {
+            let held = match self.interruptible(acquired).await {
                 Ok(Ok(held)) => Held(held),
-                // A group needs a leader after an outage, too.
+                // A standby keeps trying, so that there is a leader again after the outage.
                 Ok(Err(failure))
                     if self.options.restart && matches!(failure.code, failure::UNAVAILABLE | failure::LOST) =>
                 {
@@ -164,9 +164,9 @@ impl Supervisor {
                 Ok(Err(failure)) => return Err(failure),
                 Err(exit) => return Ok(not_started(record.as_ref(), exit)),
             };
-            // A step of its own, which a suspended job does not reach.
+            // This is separate from the acquisition, so that a suspended job does not record its run.
             if let Some(record) = &record {
-                match self.until_ended(record.begin(&client.locks, &held)).await {
+                match self.interruptible(record.begin(&client.locks, &held)).await {
                     Ok(begun) => begun?,
                     Err(exit) => return Ok(not_started(Some(record), exit)),
                 }
@@ -183,7 +183,7 @@ impl Supervisor {
                     }
                     return Ok(self.finish(&client.locks, held, since, exit).await);
                 }
-                // Not beside processes that could not be stopped.
+                // The command restarts only if all its old processes have ended.
                 Outcome::Lost if self.options.restart && descendants::ids().is_empty() => {
                     if let Some(signal) = self.end_requested {
                         return Ok(Exit::Signal(signal).code());
@@ -201,21 +201,20 @@ impl Supervisor {
         }
     }
 
-    /// Records the run, which lasts until the end of the lease if the store is down.
+    /// Records the run. If the store is down, this retries until the lease ends.
     async fn record_success(&mut self, record: &Record, locks: &Locks, held: &Held) {
         let mut recording = std::pin::pin!(record.succeeded(locks, held, self.progress.interruption));
-        if timeout(RECORD_BEFORE_SIGNAL, &mut recording).await.is_ok() {
+        if timeout(RECORD_GRACE, &mut recording).await.is_ok() {
             return;
         }
         tracing::info!("the command has ended; waiting for the store to record its run");
-        if self.until_ended(recording).await.is_err() {
+        if self.interruptible(recording).await.is_err() {
             record.warn_unrecorded("a signal has ended the wait for the store");
         }
     }
 
-    /// Waits for something that happens while no command runs. Ends early, with an exit, if a signal ends the
-    /// program.
-    async fn until_ended<T>(&mut self, waiting: impl Future<Output = T>) -> Result<T, Exit> {
+    /// Awaits `waiting` while no command runs. Returns an error if a signal ends the program first.
+    async fn interruptible<T>(&mut self, waiting: impl Future<Output = T>) -> Result<T, Exit> {
         let mut waiting = std::pin::pin!(waiting);
         let mut done = None;
         loop {
@@ -266,15 +265,15 @@ impl Supervisor {
     /// Waits for the end of the work, and stops it when a lock is about to be lost.
     async fn supervise(&mut self, held: &Held, command: StartedCommand) -> Outcome {
         let (max_hold, only_warns) = (self.options.acquire.max_hold, self.options.on_lost == OnLost::Warn);
-        let limits = Limits::new(held.ttl(max_hold), self.options.grace);
+        let times = StopTimes::new(held.ttl(max_hold), self.options.grace);
         let mut is_lost = false;
         let has_to_stop = async {
-            let guard = held.expires_within(if only_warns { Duration::ZERO } else { limits.grace }).await;
+            let guard = held.expires_within(if only_warns { Duration::ZERO } else { times.grace }).await;
             is_lost = true;
             let loss = if guard.is_held() { None } else { Some(guard.lost().await) };
             let (key, reason) = (guard.key(), reason(loss, guard, max_hold));
             if only_warns {
-                tracing::error!("the lock `{key}` is lost: {reason}; the command runs on without it");
+                tracing::error!("the lock `{key}` is lost: {reason}; the command keeps running without it");
                 return std::future::pending().await;
             }
             let verb = if loss.is_some() { "is lost" } else { "ends soon" };
@@ -290,7 +289,7 @@ impl Supervisor {
                 tokio::select! {
                     biased;
                     () = self.until(command, |now| now.all_ended) => {}
-                    () = limits.time_to_kill(held, loss) => self.kill(command).await,
+                    () = times.time_to_kill(held, loss) => self.kill(command).await,
                 }
             }
         }
@@ -316,7 +315,7 @@ impl Supervisor {
         }
         let left = if self.progress.all_ended { Vec::new() } else { descendants::ids() };
         if !left.is_empty() {
-            tracing::warn!("the command has ended, but processes that it started run on without the lock: {left:?}");
+            tracing::warn!("the command has ended, but processes that it started still run without the lock: {left:?}");
         }
     }
 
@@ -334,7 +333,7 @@ impl Supervisor {
             tracing::warn!("killing the processes that have not ended within --grace: {:?}", descendants::ids());
         }
         self.kill(command).await;
-        // A process that cannot be killed keeps the lock.
+        // The lock stays held while a process is left that cannot be killed.
         self.until(command, is_over).await;
     }
 
@@ -344,7 +343,7 @@ impl Supervisor {
         const GIVE_UP_AFTER: u32 = 200;
 
         for _ in 0..GIVE_UP_AFTER {
-            // Again and again, because a process may have started another one in the meantime.
+            // This repeats, because a process may have started another one in the meantime.
             descendants::kill_all();
             if timeout(INTERVAL, self.until(command, |now| now.all_ended)).await.is_ok() {
                 return;
@@ -371,7 +370,7 @@ impl Supervisor {
         match event {
             Event::Signal(signal @ (Signal::SIGCONT | CANNOT_SUSPEND)) => {
                 if signal == CANNOT_SUSPEND && self.needs_terminal {
-                    // It would ask again at once, and no shell can give it the terminal.
+                    // The command would stop again at once, and no shell can give it the terminal.
                     command.signal(Signal::SIGHUP);
                 }
                 if let Some(terminal) = self.terminal.as_ref().filter(|_| self.had_terminal) {
@@ -392,8 +391,8 @@ impl Supervisor {
         }
     }
 
-    /// Handles a stop of the command. If it asks for the terminal and the job has it, the command gets it. Otherwise the
-    /// job stops as well, so that the user gets the shell's prompt.
+    /// Handles a stop of the command. If it asks for the terminal and the job has it, the command gets it. Otherwise
+    /// the job stops as well, so that the user gets the shell's prompt.
     fn note_stop(&mut self, command: StartedCommand, signal: Signal) {
         self.needs_terminal = matches!(signal, Signal::SIGTTIN | Signal::SIGTTOU);
         if self.needs_terminal && self.terminal.as_ref().is_some_and(|terminal| terminal.lend_to(command.group)) {
@@ -419,7 +418,7 @@ impl Supervisor {
     }
 
     /// How long the program waits at its end for a store that does not answer.
-    fn close_limit(&self, locks: &Locks) -> Duration {
+    fn close_timeout(&self, locks: &Locks) -> Duration {
         let limit = self.store.limits.request.or_else(|| locks.backend().grown_request_limit());
         limit.unwrap_or_default().max(Duration::from_secs(2))
     }
@@ -436,11 +435,11 @@ impl Supervisor {
         let is_kept_here = !rest.is_zero() && !locks.backend().guarantees().outlives_client;
         if is_kept_here {
             let rest = duration::rounded(rest);
-            tracing::info!("keeping the lock for another {rest}: on this store it would end with this program");
+            tracing::info!("keeping the lock for another {rest}: on this store a lock ends with its process");
         }
-        let released = held.release(rest, is_kept_here, self.close_limit(locks));
+        let released = held.release(rest, is_kept_here, self.close_timeout(locks));
         // After a signal, the shutdown releases the locks.
-        let was_held = if rest.is_zero() { released.await } else { self.until_ended(released).await.unwrap_or(true) };
+        let was_held = if rest.is_zero() { released.await } else { self.interruptible(released).await.unwrap_or(true) };
         if was_held { exit.code() } else { failure::LOST }
     }
 }

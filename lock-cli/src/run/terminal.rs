@@ -1,5 +1,5 @@
-//! The terminal. Only one process group can use it, the foreground group: the shell's job, or the command, which has its
-//! own group.
+//! The terminal. Only one process group can use it, the foreground group: the shell's job, or the command, which has
+//! its own group.
 
 use std::fs::File;
 use std::io::{IsTerminal, stdin, stdout};

@@ -9,12 +9,11 @@ use crate::duration;
 use crate::failure::Failure;
 use crate::holder::{label_of, printable};
 
-/// The next reading of the locks.
 pub(super) async fn read(follower: &mut Follower) -> Result<Vec<Sighting>, Failure> {
     follower.read().await.map_err(explain)
 }
 
-/// Replaces advice for programmers.
+/// Replaces the library's advice with advice for the command line.
 fn explain(error: Error) -> Failure {
     match error.kind() {
         ErrorKind::Unsupported => {

@@ -15,11 +15,11 @@ use crate::failure::Failure;
 use crate::signals::{self, Signals};
 use crate::{holder, output};
 
-/// Shows the locks until a signal arrives. A table has the free ones only if they `are_named`.
+/// Shows the locks until a signal arrives. The table includes free locks only if the user has named them.
 pub(super) async fn run(mut follower: Follower, are_named: bool, json: bool) -> Result<u8, Failure> {
     let mut signals = Signals::listen()?;
     let shown = async {
-        // The first reading must succeed, because a wrong address or a missing right does not go away.
+        // The first reading must succeed, because a wrong address or a missing permission does not go away.
         let first = read(&mut follower).await?;
         if !json && stdout().is_terminal() {
             refresh_table(follower, first, are_named).await

@@ -12,7 +12,7 @@ use crate::failure::Failure;
 /// `hasp run` sets this variable for its command.
 const KEY: &str = "HASP_KEY";
 
-/// Explains why `store` cannot be connected.
+/// Explains why connecting to `store` has failed.
 pub(super) fn explain(store: &Store, error: Error) -> Failure {
     let kind = error.kind();
     let failure = Failure::from(match about_login(store, &error) {

@@ -42,7 +42,7 @@ fn split_off_secret(arguments: &[OsString]) -> Option<(&OsStr, Vec<&OsStr>)> {
     (is_single && may_contain_password(&url.to_string_lossy())).then(|| (url, others.collect()))
 }
 
-/// Also true for some URLs without a password: what cannot be read may contain one.
+/// Also true for some URLs without a password, because it must also cover URLs that cannot be parsed.
 fn may_contain_password(url: &str) -> bool {
     let login =
         url.rsplit_once('@').map_or("", |(before, _)| before.split_once("//").map_or(before, |(_, login)| login));

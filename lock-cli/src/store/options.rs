@@ -18,13 +18,13 @@ use super::{Store, password};
 use crate::duration;
 use crate::failure::Failure;
 
-const CONNECT_LIMIT: &str = "5s";
+const CONNECT_TIMEOUT: &str = "5s";
 
 /// Each paragraph is one line, because clap breaks the lines.
 const HELP: &str = "\
 The URL of the store that keeps the locks:
 
-  local, local:FOLDER             files, for the processes of this machine
+  local, local:DIRECTORY          files, for the processes of this machine
   redis://HOST                    one Redis, also redis+unix:///PATH
   redis-cluster://HOST,HOST       a Redis Cluster
   redis-sentinel://HOST,HOST/NAME the master with this name under Sentinel
@@ -36,14 +36,14 @@ The URL of the store that keeps the locks:
 
 Example: --store 'redis://app:PASSWORD@10.0.0.1/0?prefix=jobs:'
 
-Percent-encode special characters in a password. It is hidden from `ps` at once, but the shell's history keeps it, so \
-prefer HASP_STORE or --password-file.
+Percent-encode special characters in a password. hasp hides it from `ps` at once, but the shell's history keeps it, \
+so prefer HASP_STORE or --password-file.
 
 rediss://, rediss-cluster://, rediss-sentinel://, etcds:// and zookeepers:// use TLS, and PostgreSQL needs \
-?sslmode=verify-full for that. They trust the system's certificates. ?sslrootcert=FILE names a private authority, \
-and ?sslcert=FILE&sslkey=FILE the certificate of the client. Regular files are read again for each login.
+?sslmode=verify-full for that. hasp trusts the system's CAs, unless ?sslrootcert=FILE names a CA certificate. \
+?sslcert=FILE&sslkey=FILE name a client certificate and its key. Regular files are read again for each login.
 
-?prefix=TEXT changes the beginning of the keys. On Redis, ?strategy=fair serves the waiters in order, and \
+?prefix=TEXT sets the prefix of the stored keys. On Redis, ?strategy=fair serves the waiters in order, and \
 ?strategy=reentrant shares Redisson's locks. ?strategy=plain is a Redlock without fencing tokens, \
 ?prefix=&names=raw shares the locks of `etcdctl lock`, and ?naming=kazoo shares those of kazoo. On ZooKeeper, \
 ?acl=creator admits only clients with the same login.
@@ -51,11 +51,11 @@ and ?sslcert=FILE&sslkey=FILE the certificate of the client. Regular files are r
 In PostgreSQL, locks are rows of a table, which hasp creates on its first use. ?prefix=jobs changes its name to \
 jobs_lease, and ?schema=NAME its schema. Add ?pooler=true if PgBouncer is in front of the server.
 
-Kubernetes is reached as kubectl does it, or with the pod's service account. ?kubeconfig=FILE and ?context=NAME choose \
+hasp connects to Kubernetes like kubectl, or as the pod's service account. ?kubeconfig=FILE and ?context=NAME choose \
 the cluster, and ?clock-margin=5s is how far the clocks of its API servers may differ.
 
-Redis, PostgreSQL and the local store remember each name for a day after its lock. With many names, shorten this: \
-?retention=1h.";
+Redis, PostgreSQL and the local store remember each key for a day after its last use. If you use many keys, shorten \
+this time, as in ?retention=1h.";
 
 /// Where the locks are.
 #[derive(Clone, Args)]
@@ -63,18 +63,18 @@ pub(crate) struct StoreOptions {
     /// The URL of the store that keeps the locks, such as redis://127.0.0.1 or local.
     #[arg(long = "store", value_name = "URL", env = STORE, hide_env_values = true, long_help = HELP)]
     url: Option<String>,
-    /// A file with the password for the store, if the URL has none. HASP_PASSWORD can contain the password itself. The
-    /// limit is 32 KiB. A regular file is read again for each login.
+    /// A file with the password for the store, if the URL has none. HASP_PASSWORD can contain the password itself. A
+    /// password may have up to 32 KiB. A regular file is read again for each login.
     #[arg(long, value_name = "FILE", env = PASSWORD_FILE, hide_env_values = true)]
     password_file: Option<OsString>,
-    /// How long to try to connect and log in. Raise it for a database that wakes up slowly. Unless it is set,
-    /// an attempt on Kubernetes has 10s, and its login plug-in 30s.
-    #[arg(long, value_name = "DURATION", env = "HASP_CONNECT_LIMIT", default_value = CONNECT_LIMIT)]
-    #[arg(value_parser = ConnectLimitParser)]
-    connect_limit: ConnectLimit,
-    /// How long the store may take for one request; keep it well below a third of the ttl. Unless set, it is at
-    /// most 2s, and grows up to 10s while the store is slow.
-    #[arg(long, value_name = "DURATION", env = "HASP_REQUEST_LIMIT", value_parser = parse_request_limit)]
+    /// The timeout for connecting and logging in. Raise it for a database that wakes up slowly. On Kubernetes, the
+    /// default is 10s for each attempt, and 30s for a login plug-in.
+    #[arg(long, value_name = "DURATION", env = "HASP_CONNECT_LIMIT", default_value = CONNECT_TIMEOUT)]
+    #[arg(value_parser = ConnectTimeoutParser)]
+    connect_limit: ConnectTimeout,
+    /// The timeout for one request; keep it well below a third of the ttl. By default it starts at 2s or less, and
+    /// grows up to 10s while the store is slow.
+    #[arg(long, value_name = "DURATION", env = "HASP_REQUEST_LIMIT", value_parser = parse_request_timeout)]
     request_limit: Option<Duration>,
 }
 
@@ -101,12 +101,12 @@ impl StoreOptions {
             source.clone_into(&mut sources.password);
         }
         let request = self.request_limit.filter(|limit| !limit.is_zero());
-        let ConnectLimit { limit: connect, is_set: is_connect_set } = self.connect_limit;
+        let ConnectTimeout { limit: connect, is_set: is_connect_set } = self.connect_limit;
         Store::new(urls, is_redlock, Limits { connect, is_connect_set, request, starts_quickly: true }, sources)
     }
 
-    /// Reads the store of the parent process, as [`Store::environment`] describes it. That contains the password
-    /// if its file cannot be read again: `--password-file <(vault read ...)`.
+    /// Reads the store of the parent process, as [`Store::environment`] describes it. The inherited URL contains the
+    /// password if its file cannot be read again, as with `--password-file <(vault read ...)`.
     pub(crate) fn read_inherited(&self) -> Result<Store, Failure> {
         let inherited = Self { url: env::var(STORE).ok(), ..self.clone() };
         // The parent has printed the warnings.
@@ -118,7 +118,7 @@ impl StoreOptions {
         Self {
             url: Some(url.to_owned()),
             password_file: None,
-            connect_limit: ConnectLimit { limit: Duration::from_secs(5), is_set: false },
+            connect_limit: ConnectTimeout { limit: Duration::from_secs(5), is_set: false },
             request_limit: None,
         }
     }
@@ -132,22 +132,29 @@ impl fmt::Debug for StoreOptions {
 }
 
 #[derive(Clone, Copy)]
-struct ConnectLimit {
+struct ConnectTimeout {
     limit: Duration,
     is_set: bool,
 }
 
-/// Tells the default from the same value in an argument. An empty variable counts as one that is not set.
+/// Notes whether the user has set the timeout, even to the default value. An empty variable counts as one that is not
+/// set.
 #[derive(Clone)]
-struct ConnectLimitParser;
+struct ConnectTimeoutParser;
 
-impl TypedValueParser for ConnectLimitParser {
-    type Value = ConnectLimit;
+impl TypedValueParser for ConnectTimeoutParser {
+    type Value = ConnectTimeout;
 
-    fn parse_ref(&self, command: &Command, argument: Option<&Arg>, text: &OsStr) -> Result<ConnectLimit, clap::Error> {
+    fn parse_ref(
+        &self,
+        command: &Command,
+        argument: Option<&Arg>,
+        text: &OsStr,
+    ) -> Result<ConnectTimeout, clap::Error> {
         let parse = |text: &str| {
             let is_set = !input::clean(text).is_empty();
-            duration::parse_limit(if is_set { text } else { CONNECT_LIMIT }).map(|limit| ConnectLimit { limit, is_set })
+            duration::parse_timeout(if is_set { text } else { CONNECT_TIMEOUT })
+                .map(|limit| ConnectTimeout { limit, is_set })
         };
         parse.parse_ref(command, argument, text)
     }
@@ -158,12 +165,12 @@ impl TypedValueParser for ConnectLimitParser {
         argument: Option<&Arg>,
         text: &OsStr,
         source: ValueSource,
-    ) -> Result<ConnectLimit, clap::Error> {
+    ) -> Result<ConnectTimeout, clap::Error> {
         self.parse_ref(command, argument, if source == ValueSource::DefaultValue { OsStr::new("") } else { text })
     }
 }
 
 /// An empty variable gives zero, which counts as not set.
-fn parse_request_limit(text: &str) -> Result<Duration, String> {
-    if input::clean(text).is_empty() { Ok(Duration::ZERO) } else { duration::parse_limit(text) }
+fn parse_request_timeout(text: &str) -> Result<Duration, String> {
+    if input::clean(text).is_empty() { Ok(Duration::ZERO) } else { duration::parse_timeout(text) }
 }

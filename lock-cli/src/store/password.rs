@@ -1,4 +1,4 @@
-//! The password that does not stand in the URL.
+//! Reads a password from a file or from the environment.
 
 use std::env;
 use std::ffi::OsStr;

@@ -10,15 +10,15 @@ use crate::program::{Running, hasp, outcome, run, status};
 
 #[test]
 fn commands_that_name_their_keys_in_any_order_exclude_each_other_and_end() {
-    let (server, folder) = (RedisServer::start().unwrap(), TempFolder::new("also").unwrap());
-    let count = folder.path().join("count");
+    let (server, directory) = (RedisServer::start().unwrap(), TempFolder::new("also").unwrap());
+    let count = directory.path().join("count");
     fs::write(&count, "0").unwrap();
     let rounds = quick_or_full(4, 10);
     thread::scope(|scope| {
         // Each pair of them has a key in common.
         for keys in ["a --also b", "b --also a", "c --also b", "c --also a --also c"] {
             let mut command = hasp(&server.url(), &format!("run --wait 1m {keys} -c"));
-            command.arg("n=$(cat count); sleep 0.01; echo $((n + 1)) > count").current_dir(folder.path());
+            command.arg("n=$(cat count); sleep 0.01; echo $((n + 1)) > count").current_dir(directory.path());
             scope.spawn(move || (0..rounds).for_each(|_| assert_eq!(outcome(&mut command).code, 0)));
         }
     });

@@ -1,4 +1,4 @@
-//! Private authorities and client certificates, on real servers.
+//! Private CAs and client certificates, on real servers.
 
 use std::fs;
 
@@ -8,17 +8,17 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair,
 use crate::program::{Outcome, hasp, outcome};
 use crate::servers::{quick_etcd, quoted};
 
-/// A folder with `ca.crt`, `own.crt` and `own.key`, and the same files of an `other` authority. The certificate of a
+/// A directory with `ca.crt`, `own.crt` and `own.key`, and the same files of an `other` CA. The certificate of a
 /// server is also valid for a client.
 struct Files {
-    folder: TempFolder,
+    directory: TempFolder,
     own: Certificates,
 }
 
 impl Files {
     fn new() -> Self {
         let (own, other) = (Certificates::new().unwrap(), Certificates::new().unwrap());
-        let files = Self { folder: TempFolder::new("hasp-certificates-").unwrap(), own: own.clone() };
+        let files = Self { directory: TempFolder::new("hasp-certificates-").unwrap(), own: own.clone() };
         for (name, text) in [("ca.crt", own.authority()), ("own.crt", own.server()), ("own.key", own.key())] {
             files.write(name, text);
         }
@@ -36,16 +36,16 @@ impl Files {
     }
 
     fn path(&self, name: &str) -> String {
-        self.folder.path().join(name).display().to_string()
+        self.directory.path().join(name).display().to_string()
     }
 
     fn hasp(&self, store: &str, arguments: &str) -> Outcome {
-        outcome(hasp(store, arguments).current_dir(self.folder.path()))
+        outcome(hasp(store, arguments).current_dir(self.directory.path()))
     }
 
     /// Checks the exit code of `hasp run`, and that it prints nothing or one line with `message`.
     fn expect(&self, store: &str, code: i32, message: &str) {
-        // A Redis that ends the handshake can look like one that restarts, so `hasp` tries it until the limit.
+        // A Redis that ends the handshake can look like one that restarts, so `hasp` tries it until the timeout.
         let limit =
             if store.contains("rediss:") && message.contains("client certificate") { "--connect-limit 5s" } else { "" };
         let ended = self.hasp(store, &format!("run {limit} job -- true"));
@@ -64,12 +64,12 @@ impl Files {
         let report: serde_json::Value = serde_json::from_str(&doctor.output).expect(&doctor.messages);
         assert!(!report["unchecked"].as_array().unwrap().contains(&"version".into()), "{report}");
         self.expect(&format!("{store}sslrootcert=ca.crt"), 69, "client certificate with ?sslcert=FILE&sslkey=FILE");
-        self.expect(&format!("{store}sslcert=own.crt&sslkey=own.key"), 69, "its authority is unknown");
+        self.expect(&format!("{store}sslcert=own.crt&sslkey=own.key"), 69, "its CA is unknown");
     }
 }
 
 #[test]
-fn a_redis_and_a_redlock_take_a_private_authority_and_a_client_certificate() {
+fn a_redis_and_a_redlock_take_a_private_ca_and_a_client_certificate() {
     let files = Files::new();
     let builder = RedisServer::builder().tls(files.own.server(), files.own.key());
     let server = builder.config("tls-ca-cert-file", &quoted(&files.path("ca.crt"))).config("tls-auth-clients", "yes");
@@ -86,7 +86,7 @@ fn a_redis_and_a_redlock_take_a_private_authority_and_a_client_certificate() {
         ("sslcert=own.crt&sslkey=other.key", 64, "the key belongs to another certificate"),
         ("sslcert=own.crt&sslkey=locked.key", 64, "the key has a passphrase"),
         ("sslcert=own.crt", 64, "no private key"),
-        ("sslcert=own.key&sslkey=own.crt", 64, "`own.key` of `sslcert`: it contains no whole certificate"),
+        ("sslcert=own.key&sslkey=own.crt", 64, "`own.key` of `sslcert`: it contains no complete certificate"),
         (&format!("sslcert=own.crt&sslkey={}", "A".repeat(64)), 64, "the file of `sslkey`: No such file"),
         ("sslkey=own.key", 64, "add sslcert=FILE"),
         ("sslcert=missing.crt", 64, "`missing.crt` of `sslcert`: No such file"),
@@ -110,7 +110,7 @@ fn a_cluster_and_sentinels_take_the_certificates_for_every_server() {
 }
 
 #[test]
-fn etcd_takes_a_private_authority_and_a_client_certificate() {
+fn etcd_takes_a_private_ca_and_a_client_certificate() {
     let files = Files::new();
     let builder = quick_etcd().tls(files.own.server(), files.own.key());
     let cluster =
@@ -119,11 +119,11 @@ fn etcd_takes_a_private_authority_and_a_client_certificate() {
 }
 
 #[test]
-fn postgres_takes_a_private_authority_and_a_client_certificate() {
+fn postgres_takes_a_private_ca_and_a_client_certificate() {
     let files = Files::new();
     let rules = "local all all trust\nhostssl all all 127.0.0.1/32 trust clientcert=verify-ca\n";
     // The server may run as another user.
-    fs::set_permissions(files.folder.path(), std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
+    fs::set_permissions(files.directory.path(), std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
     let builder = PostgresServer::builder().tls(files.own.server(), files.own.key());
     let builder = builder.config("ssl_ca_file", &files.path("ca.crt")).config("hba_file", &files.write("hba", rules));
     let server = builder.start().unwrap();
@@ -139,18 +139,18 @@ fn postgres_takes_a_private_authority_and_a_client_certificate() {
         ("sslrootcert=other-ca.crt", 0, "has no effect with sslmode=prefer"),
         ("sslmode=verify-full&sslrootcert=missing.crt", 69, "`missing.crt` of `sslrootcert`"),
         ("sslmode=verify-full&sslrootcert=bom.crt", 0, ""),
-        ("sslrootcert=system", 69, "its authority is unknown"),
+        ("sslrootcert=system", 69, "its CA is unknown"),
     ] {
         files.expect(&format!("{store}&{query}"), code, message);
     }
     let mut command = hasp(&format!("{store}&sslrootcert=system"), "run job -- true");
-    assert_eq!(outcome(command.current_dir(files.folder.path()).env("SSL_CERT_FILE", "ca.crt")).code, 0);
+    assert_eq!(outcome(command.current_dir(files.directory.path()).env("SSL_CERT_FILE", "ca.crt")).code, 0);
     let mut command = hasp(&format!("{store}&sslmode=verify-full&sslrootcert=other-ca.crt"), "run job -- true");
-    let beside = outcome(command.current_dir(files.folder.path()).env("SSL_CERT_FILE", "ca.crt"));
-    assert_eq!(beside.code, 69, "the system's authorities are not trusted beside the named one");
+    let beside = outcome(command.current_dir(files.directory.path()).env("SSL_CERT_FILE", "ca.crt"));
+    assert_eq!(beside.code, 69, "the system's CAs are not trusted beside the named one");
 }
 
-fn authority() -> CertifiedIssuer<'static, KeyPair> {
+fn ca() -> CertifiedIssuer<'static, KeyPair> {
     let mut settings = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
     settings.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     CertifiedIssuer::self_signed(settings, KeyPair::generate().unwrap()).unwrap()
@@ -158,14 +158,14 @@ fn authority() -> CertifiedIssuer<'static, KeyPair> {
 
 #[test]
 fn an_error_names_what_is_wrong_with_the_certificate_of_the_server() {
-    let (files, authority, key) = (Files::new(), authority(), KeyPair::generate().unwrap());
-    files.write("ca.crt", &authority.pem());
+    let (files, ca, key) = (Files::new(), ca(), KeyPair::generate().unwrap());
+    files.write("ca.crt", &ca.pem());
     for (name, last_year, message) in
         [("db.example", 4000, "write a host that the certificate names"), ("127.0.0.1", 2000, "renew the server's")]
     {
         let mut settings = CertificateParams::new([name.to_owned()]).unwrap();
         settings.not_after = date_time_ymd(last_year, 1, 1);
-        let certificate = settings.signed_by(&key, &authority).unwrap().pem();
+        let certificate = settings.signed_by(&key, &ca).unwrap().pem();
         let server = RedisServer::builder().tls(&certificate, &key.serialize_pem()).start().unwrap();
         files.expect(&(server.tls_url().unwrap() + "?sslrootcert=ca.crt"), 69, message);
     }
@@ -173,11 +173,10 @@ fn an_error_names_what_is_wrong_with_the_certificate_of_the_server() {
 
 #[test]
 fn require_accepts_the_certificates_that_psql_accepts() {
-    let (files, authority, key) = (Files::new(), authority(), KeyPair::generate().unwrap());
-    files.write("ca.crt", &authority.pem());
-    let of_another_host =
-        CertificateParams::new(["db.example".to_owned()]).unwrap().signed_by(&key, &authority).unwrap();
-    for (certificate, key) in [(of_another_host.pem(), &key), (authority.pem(), authority.key())] {
+    let (files, ca, key) = (Files::new(), ca(), KeyPair::generate().unwrap());
+    files.write("ca.crt", &ca.pem());
+    let of_another_host = CertificateParams::new(["db.example".to_owned()]).unwrap().signed_by(&key, &ca).unwrap();
+    for (certificate, key) in [(of_another_host.pem(), &key), (ca.pem(), ca.key())] {
         let server = PostgresServer::builder().tls(&certificate, &key.serialize_pem()).start().unwrap();
         let store = server.url() + "?sslmode=require&sslrootcert=";
         files.expect(&format!("{store}ca.crt"), 0, "");
@@ -188,9 +187,9 @@ fn require_accepts_the_certificates_that_psql_accepts() {
 
 #[test]
 fn a_self_signed_etcd_must_be_the_named_one_and_have_the_right_name() {
-    let (files, own) = (Files::new(), authority());
+    let (files, own) = (Files::new(), ca());
     files.write("ca.crt", &own.pem());
-    files.write("twin.crt", &authority().pem());
+    files.write("twin.crt", &ca().pem());
     let etcd = quick_etcd().tls(&own.pem(), &own.key().serialize_pem()).start().unwrap();
     let store = etcd.member(0).tls_url().unwrap().replace("https:", "etcds:");
     let named = format!("{store}?sslrootcert=ca.crt");
@@ -203,7 +202,7 @@ fn a_self_signed_etcd_must_be_the_named_one_and_have_the_right_name() {
 
 #[tokio::test]
 async fn lock_redis_trusts_a_self_signed_certificate_without_secrets() {
-    let own = authority();
+    let own = ca();
     let server = RedisServer::builder().tls(&own.pem(), &own.key().serialize_pem()).start().unwrap();
     let certificates = lock_redis::redis::TlsCertificates { client_tls: None, root_cert: Some(own.pem().into()) };
     let options = lock_redis::ConnectionOptions::new().with_request_limit(lock_testkit::support::TEST_LIMIT);

@@ -59,6 +59,7 @@ fn an_error_is_one_sentence_that_names_the_fix() {
         ("run", "the name of the lock and the command are missing"),
         ("run deploy --wiat 5s -- make", "a similar argument exists: '--wait'; see `hasp run --help`"),
         ("run my key -- make", "`key` is one word too many before `--`; write a key with spaces in quotes"),
+        ("run deploy --wait-for-store -- make", "--wait-for-store needs --restart"),
         ("run deploy", "write: hasp run KEY -- COMMAND; see `hasp run --help`"),
         ("run deploy make -j4", "write `--` before the command: hasp run KEY -- "),
     ] {
@@ -93,8 +94,8 @@ fn completions_offer_the_visible_commands() {
 
 #[test]
 fn each_visible_command_has_a_manual_page() {
-    let folder = TempFolder::new("man").unwrap();
-    let man1 = folder.path().join("share/man1");
+    let directory = TempFolder::new("man").unwrap();
+    let man1 = directory.path().join("share/man1");
     assert_eq!(outcome(hasp("", "man --write").arg(&man1)).code, 0);
     let mut written: Vec<_> =
         fs::read_dir(&man1).unwrap().map(|file| file.unwrap().file_name().into_string().unwrap()).collect();
@@ -109,5 +110,5 @@ fn each_visible_command_has_a_manual_page() {
     assert!(page.contains(".SH EXAMPLES\n.nf\n") && page.contains(".SH \"EXIT CODES\"\n.nf\n"), "{page}");
     let refused = run("", "man --write /dev/null/x");
     assert_eq!(refused.code, 64);
-    assert!(refused.messages.contains("choose another folder"), "{}", refused.messages);
+    assert!(refused.messages.contains("choose another directory"), "{}", refused.messages);
 }

@@ -10,13 +10,13 @@ use crate::servers::{ZOOKEEPER, quick_etcd};
 
 #[tokio::test]
 async fn on_etcd_a_replaced_password_file_is_read_again() {
-    let (cluster, folder) = (quick_etcd().start().unwrap(), TempFolder::new("hasp-password-").unwrap());
+    let (cluster, directory) = (quick_etcd().start().unwrap(), TempFolder::new("hasp-password-").unwrap());
     let mut root = etcd_client::Client::connect(cluster.urls(), None).await.unwrap();
     root.user_add("root", "first", None).await.unwrap();
     root.user_grant_role("root", "root").await.unwrap();
     root.auth_enable().await.unwrap();
     root.update_user(Some(("root".into(), "first".into()))).await.unwrap();
-    let (store, file) = (cluster.urls()[0].replace("http://", "etcd://root@"), folder.path().join("password"));
+    let (store, file) = (cluster.urls()[0].replace("http://", "etcd://root@"), directory.path().join("password"));
     fs::write(&file, "first").unwrap();
     let (holder, input) = Running::hold_with(hasp(&store, "hold job --ttl 10m --password-file").arg(&file));
 
@@ -31,8 +31,8 @@ async fn on_etcd_a_replaced_password_file_is_read_again() {
 #[test]
 fn on_zookeeper_private_locks_follow_a_replaced_password_file() {
     let store = |login| format!("zookeeper://{login}{}?prefix=/private&acl=creator", ZOOKEEPER.hosts());
-    let folder = TempFolder::new("hasp-password-").unwrap();
-    let file = folder.path().join("password");
+    let directory = TempFolder::new("hasp-password-").unwrap();
+    let file = directory.path().join("password");
     fs::write(&file, "first").unwrap();
     let (holder, input) = Running::hold_with(hasp(&store("app@"), "hold job --password-file").arg(&file));
     let try_as = |login| run(&store(login), "run -n job -- true").code;

@@ -102,10 +102,10 @@ fn each_dangerous_setting_of_redis_is_named_with_its_remedy() {
 }
 
 #[test]
-fn missing_rights_are_named() {
+fn missing_permissions_are_named() {
     let server = safe_redis();
-    let user = |rights: &str| {
-        let rules = format!("ACL SETUSER app reset on >hunter2 ~hasp* resetchannels +@all {rights}");
+    let user = |permissions: &str| {
+        let rules = format!("ACL SETUSER app reset on >hunter2 ~hasp* resetchannels +@all {permissions}");
         server.command::<()>(&rules.split(' ').collect::<Vec<_>>()).unwrap();
         Report::of(&server.url().replace("//", "//app:hunter2@"))
     };
@@ -124,10 +124,10 @@ fn a_server_with_tls_and_a_password_is_checked() {
     let certificates = Certificates::new().unwrap();
     let builder = RedisServer::builder().password("hunter2").tls(certificates.server(), certificates.key());
     let server = builder.start().unwrap();
-    let folder = TempFolder::new("certificate").unwrap();
-    let authority = folder.path().join("authority.pem");
-    fs::write(&authority, certificates.authority()).unwrap();
-    let report = outcome(hasp(&server.tls_url().unwrap(), "doctor").env("SSL_CERT_FILE", authority));
+    let directory = TempFolder::new("certificate").unwrap();
+    let ca = directory.path().join("ca.pem");
+    fs::write(&ca, certificates.authority()).unwrap();
+    let report = outcome(hasp(&server.tls_url().unwrap(), "doctor").env("SSL_CERT_FILE", ca));
     assert_eq!(report.code, 1, "{}", report.messages);
     assert!(report.output.contains("DANGER  persistence") && !report.output.contains("hunter2"), "{}", report.output);
 }

@@ -22,7 +22,7 @@ fn assert_all_checked(scheme: &str, server: SocketAddr) {
 }
 
 #[test]
-fn the_checks_of_redis_wait_for_the_connect_limit() {
+fn the_checks_of_redis_wait_for_the_connect_timeout() {
     let server = RedisServer::start().unwrap();
     assert_all_checked("redis", server.addr());
 }
@@ -32,7 +32,7 @@ mod full {
     use super::*;
 
     #[test]
-    fn the_checks_of_zookeeper_wait_for_the_connect_limit() {
+    fn the_checks_of_zookeeper_wait_for_the_connect_timeout() {
         let server = &*ZOOKEEPER;
         assert_all_checked("zookeeper", server.addr(0));
     }

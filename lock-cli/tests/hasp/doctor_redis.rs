@@ -23,20 +23,22 @@ fn unchecked(store: &str) -> String {
     unchecked.map(|finding| finding["check"].as_str().unwrap()).collect::<Vec<_>>().join(" ")
 }
 
-fn set_user(server: &RedisServer, rights: &str) {
-    server.command::<()>(&["ACL", "SETUSER", "app", "reset", "on", ">secret", "~*", "&*", "+@all", rights]).unwrap();
+fn set_user(server: &RedisServer, permissions: &str) {
+    server
+        .command::<()>(&["ACL", "SETUSER", "app", "reset", "on", ">secret", "~*", "&*", "+@all", permissions])
+        .unwrap();
 }
 
 #[test]
 fn a_check_whose_command_is_refused_is_reported_as_not_checked() {
     let server = RedisServer::builder().config("appendonly", "yes").start().unwrap();
-    for (rights, expected) in [
+    for (permissions, expected) in [
         ("+info", ""),
         ("-config", "persistence"),
         ("-info", "settings version topology eviction persistence saving replication fences"),
     ] {
-        set_user(&server, rights);
-        assert_eq!(unchecked(&format!("redis://app:secret@{}", server.addr())), expected, "{rights}");
+        set_user(&server, permissions);
+        assert_eq!(unchecked(&format!("redis://app:secret@{}", server.addr())), expected, "{permissions}");
     }
     set_user(&server, "-time");
     assert_eq!(finding(&format!("redis://app:secret@{}", server.addr()), "clock")["checked"], false);

@@ -69,10 +69,10 @@ fn blocks() -> Vec<Block> {
     blocks
 }
 
-/// The files below a folder with this extension, except for what cargo and git keep there.
-fn files(folder: &Path, extension: &str) -> Vec<PathBuf> {
+/// The files below a directory with this extension, except for what cargo and git keep there.
+fn files(directory: &Path, extension: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
-    for entry in fs::read_dir(folder).unwrap() {
+    for entry in fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
         let name = path.file_name().and_then(OsStr::to_str).unwrap();
         if path.is_dir() && name != "target" && !name.starts_with('.') {
@@ -93,20 +93,20 @@ fn is_build(line: &str) -> bool {
     matches!(words(line).next(), Some("./x" | "cargo"))
 }
 
-/// Runs a block in a folder of its own, with a private Redis instead of the one on localhost.
+/// Runs a block in a directory of its own, with a private Redis instead of the one on localhost.
 fn run(block: &Block) -> Result<(), String> {
     let redis = RedisServer::start().unwrap();
-    let folder = TempFolder::new("docs").unwrap();
+    let directory = TempFolder::new("docs").unwrap();
     // Blocks run programs that readers have and this test lacks, such as `./deploy.sh`. Here they do nothing.
     let programs = block.script.split_whitespace().filter_map(|word| word.strip_prefix("./"));
     for name in programs.filter(|name| *name != "x") {
-        folder.write_script(name, "#!/bin/sh\n").unwrap();
+        directory.write_script(name, "#!/bin/sh\n").unwrap();
     }
     let script = block.script.replace("redis://localhost", &redis.url());
     let script = script.replace("redis-cli", &format!("redis-cli -e -u {}", redis.url()));
     let script = script.replace("/tmp", ".");
     let mut command = program("timeout");
-    command.args(["60", "bash", "-euo", "pipefail", "-c", &script]).current_dir(folder.path());
+    command.args(["60", "bash", "-euo", "pipefail", "-c", &script]).current_dir(directory.path());
     command.env("HASP_STORE", redis.url()).stdin(Stdio::null());
     let ended = outcome(&mut command);
     if ended.code == 0 { Ok(()) } else { Err(format!("exit code {}\n{}{}", ended.code, ended.output, ended.messages)) }
@@ -121,9 +121,11 @@ fn check(line: &str) -> Result<(), String> {
             check_cargo(arguments)
         }
         ["./x", command, ref arguments @ ..] => check_x(command, arguments),
-        ["cargo", "install", "--path", folder] if Path::new(ROOT).join(folder).join("Cargo.toml").exists() => Ok(()),
-        ["cargo", "install", "--path", folder, "--no-default-features", "--features", features] => {
-            let manifest = fs::read_to_string(Path::new(ROOT).join(folder).join("Cargo.toml")).unwrap();
+        ["cargo", "install", "--path", directory] if Path::new(ROOT).join(directory).join("Cargo.toml").exists() => {
+            Ok(())
+        }
+        ["cargo", "install", "--path", directory, "--no-default-features", "--features", features] => {
+            let manifest = fs::read_to_string(Path::new(ROOT).join(directory).join("Cargo.toml")).unwrap();
             let unknown = features.split(',').find(|feature| !manifest.contains(&format!("\n{feature} = [")));
             unknown.map_or(Ok(()), |feature| Err(format!("there is no feature `{feature}`")))
         }
@@ -157,7 +159,7 @@ fn check_x(command: &str, arguments: &[&str]) -> Result<(), String> {
 /// Checks the arguments of `cargo test`, `run` and `bench`: the crate, and the file or the tests that they select.
 fn check_cargo(arguments: &[&str]) -> Result<(), String> {
     let mut arguments = arguments.iter().take_while(|argument| **argument != "--");
-    let mut folder = PathBuf::from(ROOT);
+    let mut directory = PathBuf::from(ROOT);
     while let Some(argument) = arguments.next() {
         let exists = match *argument {
             "--all-features" | "--lib" => true,
@@ -165,14 +167,14 @@ fn check_cargo(arguments: &[&str]) -> Result<(), String> {
                 let name = format!("[package]\nname = \"{}\"\n", arguments.next().unwrap_or(&""));
                 let is_named = |manifest: &PathBuf| fs::read_to_string(manifest).unwrap().starts_with(&name);
                 let manifest = files(Path::new(ROOT), "toml").into_iter().find(is_named);
-                folder = manifest.iter().filter_map(|manifest| manifest.parent()).collect();
+                directory = manifest.iter().filter_map(|manifest| manifest.parent()).collect();
                 manifest.is_some()
             }
             "--test" | "--example" => {
-                let file = folder.join(format!("{}s", &argument[2..])).join(arguments.next().unwrap_or(&""));
+                let file = directory.join(format!("{}s", &argument[2..])).join(arguments.next().unwrap_or(&""));
                 file.with_extension("rs").exists() || file.join("main.rs").exists()
             }
-            filter => !filter.starts_with('-') && files(&folder, "rs").iter().any(|file| has_test(file, filter)),
+            filter => !filter.starts_with('-') && files(&directory, "rs").iter().any(|file| has_test(file, filter)),
         };
         if !exists {
             return Err(format!("`{argument}` selects nothing"));

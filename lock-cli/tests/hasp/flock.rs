@@ -21,7 +21,7 @@ fn the_options_of_flock_mean_the_same() {
         ("run -E 256 free -- true", 64, "256"),
         ("run free -c true -- true", 64, "cannot be used with"),
         ("run -s free -- true", 64, "no shared locks"),
-        ("run -x free -- true", 64, "each lock of hasp is exclusive"),
+        ("run -x free -- true", 64, "the locks of hasp are exclusive"),
         ("lock free -- true", 64, "write: hasp run KEY -- COMMAND"),
     ] {
         let ended = run(&store, arguments);

@@ -17,7 +17,7 @@ fn exits(store: &str, arguments: &str, code: i32) -> String {
 #[test]
 fn a_token_names_one_detached_grant_on_every_store() {
     let (nodes, postgres) = (RedisNodes::start(3).unwrap(), PostgresServer::start().unwrap());
-    let (etcd, (_folder, local)) = (quick_etcd().start().unwrap(), local_store());
+    let (etcd, (_directory, local)) = (quick_etcd().start().unwrap(), local_store());
     let redis = ["token", "fair", "reentrant"].map(|name| format!("{}?strategy={name}", nodes[0].url()));
     let redlock = format!("redlock:{}?prefix=redlock:", nodes.urls().join(","));
     assert!(exits(&format!("{redlock}&strategy=plain"), "hold --detach 1h k", 64).contains("no fencing token"));

@@ -184,7 +184,7 @@ fn if_the_store_is_silent_it_ends_before_the_lease() {
     let ended = holder.end();
     server.cont().unwrap();
     assert_eq!(ended.code, 76);
-    let rest = ended.duration_after("`k` cannot be renewed, and is lost in ");
+    let rest = ended.duration_after("`k` cannot be renewed, and will be lost in ");
     assert!(!rest.is_zero() && rest <= Duration::from_secs(3), "{rest:?}");
     let remaining = server.command::<i64>(&["PTTL", "hasp:k"]).unwrap();
     assert!(remaining > 0, "the lock must stay held while the script ends: {remaining}");

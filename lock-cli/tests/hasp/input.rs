@@ -19,11 +19,11 @@ fn succeeds(command: &mut Command) -> Outcome {
 fn each_form_of_a_store_meets_the_lock_of_the_clean_one() {
     let (nodes, etcd) = (RedisNodes::start(3).unwrap(), quick_etcd().start().unwrap());
     let (zookeeper, postgres) = (&*ZOOKEEPER, PostgresServer::start().unwrap());
-    let folder = TempFolder::new("hasp-input-").unwrap();
+    let directory = TempFolder::new("hasp-input-").unwrap();
     let (redis, socket) = (nodes[0].addr(), postgres.unix_socket());
     let (socket, port) = (socket.parent().unwrap().to_str().unwrap(), postgres.port());
     for (clean, others) in [
-        (format!("local:{}", folder.path().display()), vec![format!("local://{}/", folder.path().display())]),
+        (format!("local:{}", directory.path().display()), vec![format!("local://{}/", directory.path().display())]),
         (format!("redis://{redis}/1"), vec![format!("redis://{redis}?db=1")]),
         (format!("redlock:{}", nodes.urls().join(",")), vec![format!("redlock: {}", nodes.urls().join(", "))]),
         (format!("etcd://{}", etcd.member(0).addr()), vec![]),
@@ -60,7 +60,7 @@ fn an_invisible_character_in_a_name_stays_and_is_reported_once() {
         ("jobs:\u{a0}", "job", "the prefix `jobs:\\u00a0` ends with the invisible character U+00A0"),
         ("jobs:", "job ", "the key `job ` ends with a space"),
         ("jobs:", "\u{feff}job", "the key `\\ufeffjob` begins with a byte order mark"),
-        ("jobs:", "\"job\"", "the key `\"job\"` stands in quotes"),
+        ("jobs:", "\"job\"", "the key `\"job\"` is in quotes"),
     ] {
         let store = format!("{}?prefix={prefix}", server.url());
         let exists = ["--", "redis-cli", "-h", &host, "-p", &port, "EXISTS", &format!("{prefix}{key}")];
@@ -82,8 +82,8 @@ fn a_password_with_something_around_it_works_from_every_source() {
     etcd.call("/v3/auth/user/add", &json!({ "name": "root", "password": "hunter2" })).unwrap();
     etcd.call("/v3/auth/user/grant", &json!({ "user": "root", "role": "root" })).unwrap();
     etcd.call("/v3/auth/enable", &json!({})).unwrap();
-    let folder = TempFolder::new("hasp-input-").unwrap();
-    let file = folder.path().join("password");
+    let directory = TempFolder::new("hasp-input-").unwrap();
+    let file = directory.path().join("password");
     // PostgreSQL's login would ignore a byte order mark alone.
     fs::write(&file, "\u{feff}hunter2 \r\n").unwrap();
     let check = |command: &mut Command, expected: &str| {
@@ -103,7 +103,7 @@ fn a_password_with_something_around_it_works_from_every_source() {
             job(&store).env("HASP_PASSWORD_FILE", format!("{}\r", file.display())),
             "HASP_PASSWORD_FILE begins with a",
         );
-        check(&mut job(&store.replace('@', ":'hunter2'@")), "in HASP_STORE stands in quotes");
+        check(&mut job(&store.replace('@', ":'hunter2'@")), "in HASP_STORE is in quotes");
         let wrong = outcome(job(&store).env("HASP_PASSWORD", "wrong").env("HASP_PASSWORD_FILE", ""));
         assert!(wrong.code == 69 && wrong.messages.contains("the password in HASP_PASSWORD\n"), "{wrong:?}");
     }
@@ -133,8 +133,8 @@ fn a_password_that_really_ends_with_a_space_is_used_as_written() {
 
 #[test]
 fn an_error_names_where_the_value_came_from() {
-    let folder = TempFolder::new("hasp-input-").unwrap();
-    let utf16 = folder.path().join("password");
+    let directory = TempFolder::new("hasp-input-").unwrap();
+    let utf16 = directory.path().join("password");
     fs::write(&utf16, b"\xff\xfeh\0").unwrap();
     let (large, utf16) = ("x".repeat(32 * 1024 + 1), utf16.to_str().unwrap());
     for (variable, value, arguments, expected) in [

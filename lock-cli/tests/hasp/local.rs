@@ -10,7 +10,7 @@ use crate::servers::local_store;
 
 #[test]
 fn a_stopped_holder_loses_its_lock_to_one_with_a_greater_token() {
-    let (_folder, store) = local_store();
+    let (_directory, store) = local_store();
     let (holder, _input) = Running::hold(&store, "job --ttl 6s");
     let first = status(&store, "job")["fencing_token"].as_u64().unwrap();
     assert_eq!(run(&store, "run -n job -- true").code, 75);
@@ -23,7 +23,7 @@ fn a_stopped_holder_loses_its_lock_to_one_with_a_greater_token() {
 
 #[test]
 fn a_lock_outlives_its_program_for_min_hold_until_it_is_taken_away() {
-    let (_folder, store) = local_store();
+    let (_directory, store) = local_store();
     // The variables of a script that also runs with a server do no harm.
     let first = outcome(hasp(&store, "run --min-hold 5m job -- true").env("HASP_PASSWORD_FILE", "/no/such/file"));
     assert_eq!((first.code, &*first.messages), (0, ""));
@@ -37,18 +37,18 @@ fn a_lock_outlives_its_program_for_min_hold_until_it_is_taken_away() {
 }
 
 #[test]
-fn a_relative_folder_stays_the_same_for_a_command_that_leaves_it() {
-    let folder = TempFolder::new("hasp-local?%41 ").unwrap();
+fn a_relative_directory_stays_the_same_for_a_command_that_leaves_it() {
+    let directory = TempFolder::new("hasp-local?%41 ").unwrap();
     let mut command = hasp("local:locks", "run job -c");
-    let ended = outcome(command.arg("cd / && hasp status --exit-code job").current_dir(folder.path()));
+    let ended = outcome(command.arg("cd / && hasp status --exit-code job").current_dir(directory.path()));
     assert_eq!(ended.code, 0, "{ended:?}");
-    assert!(folder.path().join("locks").is_dir());
+    assert!(directory.path().join("locks").is_dir());
 }
 
 #[test]
-fn a_folder_that_cannot_be_used_is_named() {
-    let (folder, store) = local_store();
-    fs::write(folder.path().join("locks"), "").unwrap();
+fn a_directory_that_cannot_be_used_is_named() {
+    let (directory, store) = local_store();
+    fs::write(directory.path().join("locks"), "").unwrap();
     let refused = run(&store, "run job -- true");
     assert!(refused.code == 69 && refused.messages.contains(&store["local:".len()..]), "{refused:?}");
 }

@@ -136,7 +136,7 @@ mod full {
     }
 
     #[test]
-    fn after_a_minute_only_a_standby_stays_connected_and_a_limit_still_applies() {
+    fn after_a_minute_only_a_standby_stays_connected_and_a_timeout_still_applies() {
         let server = RedisServer::start().unwrap();
         let store = server.url();
         hang(&store);

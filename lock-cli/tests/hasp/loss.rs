@@ -25,7 +25,7 @@ const LOST: i32 = 76;
 /// file again and again.
 struct Stubborn {
     running: Running,
-    folder: TempFolder,
+    directory: TempFolder,
 }
 
 impl Stubborn {
@@ -34,14 +34,14 @@ impl Stubborn {
     }
 
     fn with_options(store: &str, options: &str) -> Self {
-        let folder = TempFolder::new("stubborn").unwrap();
+        let directory = TempFolder::new("stubborn").unwrap();
         let beat = format!("trap '' TERM; while :; do echo $EPOCHREALTIME >> $0; sleep {}; done", BEAT.as_secs_f64());
         let mut command = hasp(store, &format!("run k {options} --ttl 6s --grace 500ms -- sh -c"));
         // `timeout` starts a group. With `setsid`, Linux would also give the process its own share of a busy processor,
         // and its beats would not slow down with `hasp`.
         command.args([r#"timeout 600 bash -c "$0" outside & exec bash -c "$0" inside"#, &beat]);
-        command.current_dir(folder.path()).env("LC_ALL", "C").env_remove("HASP_REQUEST_LIMIT");
-        let stubborn = Self { running: Running::start(&mut command), folder };
+        command.current_dir(directory.path()).env("LC_ALL", "C").env_remove("HASP_REQUEST_LIMIT");
+        let stubborn = Self { running: Running::start(&mut command), directory };
         block_until("both processes run", || stubborn.beats().iter().all(|beats| !beats.is_empty()));
         stubborn
     }
@@ -49,7 +49,7 @@ impl Stubborn {
     /// When each of the two processes was alive.
     fn beats(&self) -> [Vec<Duration>; 2] {
         ["inside", "outside"].map(|name| {
-            let beats = fs::read_to_string(self.folder.path().join(name)).unwrap_or_default();
+            let beats = fs::read_to_string(self.directory.path().join(name)).unwrap_or_default();
             beats.lines().map(|beat| Duration::from_secs_f64(beat.parse().unwrap())).collect()
         })
     }
@@ -90,7 +90,7 @@ fn redis_is_frozen() {
 }
 
 #[test]
-fn a_request_limit_beyond_the_lease_does_not_delay_the_kill() {
+fn a_request_timeout_beyond_the_lease_does_not_delay_the_kill() {
     let server = RedisServer::start().unwrap();
     let command = Stubborn::with_options(&server.url(), "--request-limit 8s");
     server.stop().unwrap();
@@ -200,7 +200,7 @@ fn a_restart_of_postgres_keeps_the_lock() {
 }
 
 #[test]
-fn a_missing_right_to_renew_is_named() {
+fn a_missing_permission_to_renew_is_named() {
     let server = RedisServer::start().unwrap();
     server.command::<String>(&["ACL", "SETUSER", "app", "on", ">p", "~*", "&*", "+@all", "-pexpire"]).unwrap();
     let url = server.url().replace("redis://", "redis://app:p@");
@@ -229,7 +229,7 @@ fn a_lost_lock_can_be_a_warning() {
     let mut running = Running::start(command.arg("echo runs; cat; echo completed").stdin(Stdio::piped()));
     assert_eq!(running.line(), "runs");
     server.command::<String>(&["FLUSHALL"]).unwrap();
-    running.wait_for_message("the command runs on without it");
+    running.wait_for_message("the command keeps running without it");
     // Longer than a command that is stopped after a loss has to end.
     sleep(Duration::from_millis(1_500));
     drop(running.take_input());

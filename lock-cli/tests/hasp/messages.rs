@@ -37,8 +37,8 @@ fn a_control_character_is_shown_as_an_escape() {
 
 #[test]
 fn a_script_that_cannot_start_is_explained() {
-    let folder = TempFolder::new("hasp-messages-").unwrap();
-    let store = format!("local:{}", folder.path().join("locks").display());
+    let directory = TempFolder::new("hasp-messages-").unwrap();
+    let store = format!("local:{}", directory.path().join("locks").display());
     for (number, (text, code, expected)) in [
         ("#!/bin/sh\r\ntrue\r\n", 127, "its first line ends with CRLF"),
         ("#!/usr/bin/env sh\r\ntrue\r\n", 127, "its first line ends with CRLF"),
@@ -48,7 +48,7 @@ fn a_script_that_cannot_start_is_explained() {
     .into_iter()
     .enumerate()
     {
-        let script = folder.write_script(&format!("job-{number}.sh"), text).unwrap();
+        let script = directory.write_script(&format!("job-{number}.sh"), text).unwrap();
         let ended = outcome(hasp(&store, "run job --").arg(&script));
         assert!(ended.code == code && ended.messages.contains(expected), "{text:?}: {ended:?}");
     }
@@ -88,7 +88,7 @@ fn a_failed_attempt_to_connect_to_zookeeper_is_printed_only_with_verbose() {
 
 #[test]
 fn a_key_that_looks_like_advice_is_shown_as_it_is() {
-    let (_folder, store) = crate::servers::local_store();
+    let (_directory, store) = crate::servers::local_store();
     for key in ["max_hold", "use a longer {ttl}; use a longer ttl"] {
         assert_eq!(outcome(hasp(&store, "hold --detach 1h").arg(key)).code, 0);
         for (option, advice) in [("-n", "is held"), ("--ttl 1ms", "use a longer --ttl")] {

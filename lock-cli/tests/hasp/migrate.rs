@@ -56,7 +56,7 @@ fn a_renamed_schema_is_migrated_through_a_pooler() {
 
 #[test]
 fn another_store_needs_no_migration() {
-    let (_folder, store) = local_store();
+    let (_directory, store) = local_store();
     let ended = run(&store, "migrate");
     assert_eq!((ended.code, &*ended.messages), (0, "hasp: this store needs no migration\n"));
 }

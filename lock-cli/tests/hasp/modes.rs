@@ -65,8 +65,8 @@ fn the_mode_applies_to_the_first_key_only() {
 
 #[test]
 fn what_cannot_work_is_refused_with_the_remedy() {
-    let (nodes, folder) = (RedisNodes::start(3).unwrap(), TempFolder::new("modes").unwrap());
-    let (redis, local) = (nodes[0].url(), format!("local:{}", folder.path().join("locks").display()));
+    let (nodes, directory) = (RedisNodes::start(3).unwrap(), TempFolder::new("modes").unwrap());
+    let (redis, local) = (nodes[0].url(), format!("local:{}", directory.path().join("locks").display()));
     let (fair, redlock) = (format!("{redis}?strategy=fair"), format!("redlock:{}", nodes.urls().join(",")));
     for (store, options, message) in [
         (&redis, "-s", "no shared locks; use ?strategy=fair"),

@@ -47,11 +47,11 @@ fn a_watch_shows_each_holder_and_unlock_ends_one() {
 
 #[test]
 fn the_doctor_names_each_missing_verb_and_the_role() {
-    let (namespace, folder) = (CLUSTER.new_namespace().unwrap(), TempFolder::new("hasp-kubeconfig-").unwrap());
+    let (namespace, directory) = (CLUSTER.new_namespace().unwrap(), TempFolder::new("hasp-kubeconfig-").unwrap());
     let findings = |verbs: &[&str]| {
         let rules = json!([{ "apiGroups": ["coordination.k8s.io"], "resources": ["leases"], "verbs": verbs }]);
         let token = CLUSTER.new_account(&namespace, &verbs.join("-"), &rules).unwrap();
-        let kubeconfig = folder.path().join("kubeconfig");
+        let kubeconfig = directory.path().join("kubeconfig");
         fs::write(&kubeconfig, CLUSTER.kubeconfig_text(&CLUSTER.servers()[0].url(), &json!({ "token": token })))
             .unwrap();
         let checked = outcome(hasp(&format!("kubernetes:{namespace}"), "doctor --json").env("KUBECONFIG", kubeconfig));
@@ -71,15 +71,15 @@ fn the_doctor_names_each_missing_verb_and_the_role() {
 /// before its client waits for it.
 #[test]
 fn the_supervisor_leaves_a_login_plug_in_to_its_client() {
-    let (namespace, folder) = (CLUSTER.new_namespace().unwrap(), TempFolder::new("hasp-kubeconfig-").unwrap());
-    let [kubeconfig, logins] = ["kubeconfig", "logins"].map(|name| folder.path().join(name));
+    let (namespace, directory) = (CLUSTER.new_namespace().unwrap(), TempFolder::new("hasp-kubeconfig-").unwrap());
+    let [kubeconfig, logins] = ["kubeconfig", "logins"].map(|name| directory.path().join(name));
     let credential = json!({ "status": { "token": CLUSTER.token(), "expirationTimestamp": "2001-01-01T00:00:00Z" } });
     let script = format!(r#"echo '{credential}'; echo >>"$0"; sleep 0.05 &"#);
     let exec =
         json!({ "apiVersion": "client.authentication.k8s.io/v1", "command": "sh", "args": ["-c", script, logins] });
     fs::write(&kubeconfig, CLUSTER.kubeconfig_text(&CLUSTER.servers()[0].url(), &json!({ "exec": exec }))).unwrap();
     // A file that does not exist is left out, as kubectl does.
-    let paths = format!("{}/none:{}", folder.path().display(), kubeconfig.display());
+    let paths = format!("{}/none:{}", directory.path().display(), kubeconfig.display());
 
     let until_renewed = r#": >"$0"; until [ "$(wc -l <"$0")" -ge 2 ]; do sleep 0.1; done"#;
     let mut command = hasp(&format!("kubernetes:{namespace}"), "run --verbose --ttl 9s a -- sh -c");
@@ -123,10 +123,11 @@ fn an_agent_can_rely_on_the_time_of_its_detached_lock() {
 }
 
 #[test]
-fn a_plug_in_has_the_connect_limit_only_if_that_is_set() {
-    let folder = TempFolder::new("hasp-kubeconfig-").unwrap();
+fn a_plug_in_has_the_connect_timeout_only_if_that_is_set() {
+    let directory = TempFolder::new("hasp-kubeconfig-").unwrap();
     let start = |name: &str, script: &str, options: &str| {
-        let (file, user) = (folder.path().join(name), json!({ "exec": { "command": "sh", "args": ["-c", script] } }));
+        let (file, user) =
+            (directory.path().join(name), json!({ "exec": { "command": "sh", "args": ["-c", script] } }));
         fs::write(&file, CLUSTER.kubeconfig_text(&CLUSTER.servers()[0].url(), &user)).unwrap();
         let mut command = hasp("kubernetes:default", &format!("status a{options}"));
         Running::start(
@@ -144,7 +145,7 @@ fn a_service_with_the_same_url_takes_turns_with_hasp() {
 }
 
 #[test]
-fn the_authority_may_be_the_certificate_of_the_server_itself() {
+fn the_ca_may_be_the_certificate_of_the_server_itself() {
     let kubeconfig = CLUSTER.kubeconfig().with_file_name("pinned");
     let text = fs::read_to_string(CLUSTER.kubeconfig()).unwrap();
     fs::write(&kubeconfig, text.replace("authority.crt", "server.crt")).unwrap();

@@ -32,8 +32,8 @@ fn started(store: &str, options: &str) -> Running {
 #[test]
 fn one_of_five_machines_runs_each_id_on_every_store_that_keeps_records() {
     let (redis, postgres) = (RedisServer::start().unwrap(), PostgresServer::start().unwrap());
-    let (etcd, folder) = (quick_etcd().start().unwrap(), TempFolder::new("once").unwrap());
-    let local = format!("local:{}/locks", folder.path().display());
+    let (etcd, directory) = (quick_etcd().start().unwrap(), TempFolder::new("once").unwrap());
+    let local = format!("local:{}/locks", directory.path().display());
     for store in [redis.url(), postgres.url(), format!("etcd://{}", etcd.member(0).addr()), local] {
         for (id, mode) in MODES.iter().enumerate() {
             let arguments = format!("run --connect-limit 1m {mode} {id} --keep 10m job -- echo ran");
@@ -122,12 +122,12 @@ fn with_at_most_once_a_waiter_skips_when_the_record_appears_or_could_have_ended(
 
 #[test]
 fn a_run_that_does_not_get_its_locks_or_cannot_start_is_not_used_up() {
-    let (server, folder) = (RedisServer::start().unwrap(), TempFolder::new("once").unwrap());
+    let (server, directory) = (RedisServer::start().unwrap(), TempFolder::new("once").unwrap());
     let store = server.url();
     let _holder = Running::hold(&store, "busy");
     for (name, text, mode) in [("plain", "#!/bin/sh\n", 0o644), ("windows", "#!/bin/sh\r\n", 0o755)] {
-        fs::write(folder.path().join(name), text).unwrap();
-        fs::set_permissions(folder.path().join(name), PermissionsExt::from_mode(mode)).unwrap();
+        fs::write(directory.path().join(name), text).unwrap();
+        fs::set_permissions(directory.path().join(name), PermissionsExt::from_mode(mode)).unwrap();
     }
     for (rest, code) in [
         ("-n --also busy -- true", 75),
@@ -137,7 +137,7 @@ fn a_run_that_does_not_get_its_locks_or_cannot_start_is_not_used_up() {
         ("-- /", 126),
     ] {
         let ended =
-            outcome(hasp(&store, &format!("run --at-most-once 1 --keep 10m job {rest}")).current_dir(folder.path()));
+            outcome(hasp(&store, &format!("run --at-most-once 1 --keep 10m job {rest}")).current_dir(directory.path()));
         assert!(ended.code == code && !is_recorded(&store, "1"), "{rest}: {ended:?}");
     }
 }

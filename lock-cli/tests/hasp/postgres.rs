@@ -36,7 +36,7 @@ async fn a_transaction_that_keeps_a_lock_is_named_and_can_be_ended() {
 }
 
 #[test]
-fn the_connect_limit_and_the_retention_can_be_set() {
+fn the_connect_timeout_and_the_retention_can_be_set() {
     let server = PostgresServer::start().unwrap();
     assert_eq!(run(&server.url(), "status k").code, 0);
     server.query("INSERT INTO hasp_lease VALUES ('old', NULL, 1, now(), now() - interval '2h')").unwrap();
@@ -88,8 +88,8 @@ fn only_a_mode_migrates_the_tables_of_an_earlier_version() {
     let server = PostgresServer::start().unwrap();
     let (owner, app) = (server.url(), server.url_as("app"));
     assert_eq!(run(&owner, "status k").code, 0);
-    let rights = "CREATE ROLE app LOGIN; GRANT SELECT, INSERT, UPDATE, DELETE ON hasp_lease, hasp_waiter TO app";
-    server.query(rights).unwrap();
+    let permissions = "CREATE ROLE app LOGIN; GRANT SELECT, INSERT, UPDATE, DELETE ON hasp_lease, hasp_waiter TO app";
+    server.query(permissions).unwrap();
     for (pooler, mode) in [("", "--shared"), ("?pooler=true", "--permits 2 --no-wait")] {
         server.query("DROP FUNCTION hasp_share_acquire, hasp_share_release, hasp_share_leave").unwrap();
         let (owner, app, command) = (owner.clone() + pooler, app.clone() + pooler, format!("run k {mode} -- true"));
@@ -111,8 +111,8 @@ fn a_holder_among_several_hosts_reads_its_password_again() {
         (PostgresServer::builder().password("admin").start().unwrap(), WrongAddress::closed().unwrap());
     server.query("CREATE ROLE app LOGIN SUPERUSER PASSWORD '5µm'").unwrap();
     let store = format!("postgres://app@{},{}/hasp", closed.addr(), server.addr());
-    let folder = TempFolder::new("hasp-password-").unwrap();
-    let file = folder.path().join("password");
+    let directory = TempFolder::new("hasp-password-").unwrap();
+    let file = directory.path().join("password");
     File::options().write(true).create_new(true).mode(0o600).open(&file).unwrap().set_len(8 << 30).unwrap();
     let Outcome { code, messages, .. } = outcome(hasp(&store, "status k").env("PGPASSFILE", &file));
     assert!(code == 69 && messages.contains("larger than 4 MiB"), "{messages}");

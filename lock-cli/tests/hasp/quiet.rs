@@ -9,11 +9,11 @@ use crate::servers::local_store;
 
 #[test]
 fn what_endangers_a_lock_a_record_or_a_secret_is_printed() {
-    let ((_folder, local), postgres) = (local_store(), PostgresServer::start().unwrap());
+    let ((_directory, local), postgres) = (local_store(), PostgresServer::start().unwrap());
     let evicting =
         RedisServer::builder().config("maxmemory", "1gb").config("maxmemory-policy", "allkeys-lru").start().unwrap();
     for (store, key, script, says) in [
-        (&*local, "a", "while [ -d /proc/$PPID ]; do sleep 0.1; done &", "run on without the lock"),
+        (&*local, "a", "while [ -d /proc/$PPID ]; do sleep 0.1; done &", "still run without the lock"),
         (&local, "b ", "true", "selects another lock"),
         (&local, "c#hasp-once:1", "true", "the run `1` of `c` is skipped while it is held"),
         (&local, "d", "trap : TERM; sh -c 'kill 0'; true", "is not recorded, so it may run again"),
@@ -43,7 +43,7 @@ fn a_warning_without_a_danger_is_left_out() {
 #[test]
 fn a_run_that_nobody_does_is_reported_unlike_one_that_another_machine_does() {
     for mode in ["--at-most-once", "--at-least-once"] {
-        let (_folder, store) = local_store();
+        let (_directory, store) = local_store();
         let line = |rest: &str| format!("run --quiet --keep 1h --also common {mode} {rest}");
         let mut first = Running::start(hasp(&store, &line("1 job -c")).arg("echo works; cat").stdin(Stdio::piped()));
         assert_eq!(first.line(), "works");
@@ -63,7 +63,7 @@ fn a_run_that_nobody_does_is_reported_unlike_one_that_another_machine_does() {
 
 #[test]
 fn a_run_that_is_used_up_but_unfinished_is_reported() {
-    let (_folder, store) = local_store();
+    let (_directory, store) = local_store();
     for (options, script, code, says) in [
         ("1", "trap : TERM; sh -c 'kill 0'; true", 0, "was interrupted by SIGTERM"),
         ("2 --ttl 9s", "hasp unlock -q --force --yes job; sleep 100", 76, "has not finished under its lock"),

@@ -34,9 +34,9 @@ fn cron_line(crontab: &str, job: &str) -> String {
     line[line.find("hasp run").unwrap()..line.find(" -- ").unwrap()].replace("\\%", "%")
 }
 
-fn bash(folder: &TempFolder, store: &str, script: &str) -> Command {
+fn bash(directory: &TempFolder, store: &str, script: &str) -> Command {
     let mut bash = program("bash");
-    bash.args(["-c", script]).current_dir(folder.path()).env("HASP_STORE", store);
+    bash.args(["-c", script]).current_dir(directory.path()).env("HASP_STORE", store);
     bash.stdin(Stdio::piped()).process_group(0);
     bash
 }
@@ -44,37 +44,37 @@ fn bash(folder: &TempFolder, store: &str, script: &str) -> Command {
 #[test]
 fn a_script_holds_its_lock_until_its_last_program_has_ended() {
     for (script, key) in [(&*recipe("In one shell"), "deploy/shop"), (&example_of_hold(), "deploy")] {
-        let (folder, store) = local_store();
-        folder.write_script("recipe", script).unwrap();
-        folder.write_script("build", "#!/bin/sh\n").unwrap();
-        folder.write_script("publish", "#!/bin/sh\ntrap '' TERM; echo publishes; cat\n").unwrap();
+        let (directory, store) = local_store();
+        directory.write_script("recipe", script).unwrap();
+        directory.write_script("build", "#!/bin/sh\n").unwrap();
+        directory.write_script("publish", "#!/bin/sh\ntrap '' TERM; echo publishes; cat\n").unwrap();
         // With `-c`, the last program replaces bash. With a file, the signal ends bash before that program.
         for start in [script.strip_suffix(" || exit").unwrap(), "bash -e recipe"] {
-            let mut running = Running::start(&mut bash(&folder, &store, start));
+            let mut running = Running::start(&mut bash(&directory, &store, start));
             assert_eq!(running.line(), "publishes", "{}", running.messages());
             killpg(Pid::from_raw(running.pid().cast_signed()), Signal::SIGTERM).unwrap();
             assert_eq!(run(&store, &format!("run --no-wait {key} -- true")).code, 75, "{start}");
             drop(running.take_input());
             assert_eq!(run(&store, &format!("run --wait 1m {key} -- true")).code, 0, "{start}");
         }
-        folder.write_script("build", &format!("#!/bin/sh\nhasp unlock --force --yes {key}\n")).unwrap();
-        let ended = outcome(&mut bash(&folder, &store, script));
+        directory.write_script("build", &format!("#!/bin/sh\nhasp unlock --force --yes {key}\n")).unwrap();
+        let ended = outcome(&mut bash(&directory, &store, script));
         assert_eq!((ended.code, &*ended.output), (76, ""), "{ended:?}");
     }
 }
 
 #[test]
-fn two_agents_in_one_folder_each_use_only_their_own_grant() {
+fn two_agents_in_one_directory_each_use_only_their_own_grant() {
     let recipe = recipe("Each step in a new shell");
     let [first, further, last] = recipe.split("\n\n").collect::<Vec<_>>()[..] else { panic!("{recipe}") };
-    let (folder, store) = local_store();
-    folder.write_script("deploy.sh", "#!/bin/sh\nhasp run -n deploy/shop -- true || echo alone\n").unwrap();
+    let (directory, store) = local_store();
+    directory.write_script("deploy.sh", "#!/bin/sh\nhasp run -n deploy/shop -- true || echo alone\n").unwrap();
     let step = |agent: &str, step: &str, expected: (i32, &str)| {
-        let ended = outcome(&mut bash(&folder, &store, &format!("{agent}{step}")));
+        let ended = outcome(&mut bash(&directory, &store, &format!("{agent}{step}")));
         assert_eq!((ended.code, &*ended.output), expected, "{step}: {}", ended.messages);
     };
-    let one = outcome(&mut bash(&folder, &store, first)).output;
-    let two = Running::start(&mut bash(&folder, &store, first));
+    let one = outcome(&mut bash(&directory, &store, first)).output;
+    let two = Running::start(&mut bash(&directory, &store, first));
     two.wait_for_message("waiting for");
     step(&one, further, (0, "alone\n"));
     step(&one, last, (0, ""));
@@ -95,14 +95,14 @@ fn each_recipe_works_in_a_strict_script_with_parallel_steps_and_ends_at_a_failin
     {
         let steps = Vec::from_iter(recipe.split_whitespace().filter_map(|word| word.strip_prefix("./")));
         for failing in steps.iter().map(Some).chain([None]) {
-            let (folder, store) = local_store();
+            let (directory, store) = local_store();
             for step in &steps {
                 let code = if Some(step) == failing { 3 } else { 0 };
-                folder.write_script(step, &format!("#!/bin/sh\n{PARALLEL}; exit {code}\n")).unwrap();
+                directory.write_script(step, &format!("#!/bin/sh\n{PARALLEL}; exit {code}\n")).unwrap();
             }
             let script = format!("set -euo pipefail; IFS=$'\\n\\t'\n{recipe}\n{PARALLEL}\necho done");
             // The messages end only when `hasp hold` has ended, too.
-            let ended = Running::start(&mut bash(&folder, &store, &script)).end();
+            let ended = Running::start(&mut bash(&directory, &store, &script)).end();
             let expected = if failing.is_some() { (3, false) } else { (0, true) };
             assert_eq!((ended.code, ended.output.contains("done")), expected, "{script}: {failing:?}: {ended:?}");
             let locks = run(&store, "status --all").output;
@@ -124,11 +124,11 @@ fn each_cron_job_runs_once_when_the_clocks_change() {
         (cron_line(&unit, "ExecStart"), days),
     ] {
         assert!(line.contains("--wait ") && line.contains("--max-hold "), "{line}");
-        let (folder, store) = local_store();
+        let (directory, store) = local_store();
         for time in times {
             let script = line.replace("$(date", &format!("$(TZ=CET-1CEST,M3.5.0,M10.5.0/3 date -d {time}"));
             for code in [0, 75] {
-                let ended = outcome(&mut bash(&folder, &store, &format!("{script} -- true")));
+                let ended = outcome(&mut bash(&directory, &store, &format!("{script} -- true")));
                 assert_eq!((ended.code, &*ended.messages), (code, ""), "{script}");
             }
         }
@@ -137,10 +137,10 @@ fn each_cron_job_runs_once_when_the_clocks_change() {
 
 #[test]
 fn the_hourly_job_skips_no_run_after_ids_in_local_time() {
-    let (folder, store) = local_store();
+    let (directory, store) = local_store();
     let earlier = "hasp run --at-most-once $(date +%FT%H) --keep 2d sync".to_owned();
     for (line, time) in [(earlier, "2026-12-01T00:00Z"), (cron_line(&recipe("cron"), "sync --"), "2026-12-01T09:00Z")] {
         let script = line.replace("$(date", &format!("$(TZ=JST-9 date -d {time}")) + " -- true";
-        assert_eq!(outcome(&mut bash(&folder, &store, &script)).code, 0, "{script}");
+        assert_eq!(outcome(&mut bash(&directory, &store, &script)).code, 0, "{script}");
     }
 }

@@ -11,8 +11,8 @@ use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair, date_time_ymd};
 use crate::program::{Running, hasp, outcome, run};
 use crate::servers::quoted;
 
-fn write(folder: &TempFolder, name: &str, text: &str) -> String {
-    let path = folder.path().join(name);
+fn write(directory: &TempFolder, name: &str, text: &str) -> String {
+    let path = directory.path().join(name);
     fs::write(&path, text).unwrap();
     path.display().to_string()
 }
@@ -25,8 +25,8 @@ fn send(server: &RedisServer, line: &str) {
 fn a_holder_and_a_standby_outlive_a_late_password_and_certificate() {
     let (old, new) = (Certificates::new().unwrap(), Certificates::new().unwrap());
     for is_redlock in [false, true] {
-        let folder = TempFolder::new("hasp-secrets-").unwrap();
-        let write = |name, text: &str| write(&folder, name, text);
+        let directory = TempFolder::new("hasp-secrets-").unwrap();
+        let write = |name, text: &str| write(&directory, name, text);
         let server = RedisServer::builder().tls(old.server(), old.key()).config("tls-auth-clients", "yes");
         let server = server.config("tls-ca-cert-file", &quoted(&write("ca", old.authority()))).start().unwrap();
         send(&server, "ACL SETUSER app on >first ~* &* +@all");
@@ -36,10 +36,10 @@ fn a_holder_and_a_standby_outlive_a_late_password_and_certificate() {
         let start = if is_redlock { format!("redlock:redis://app:own@{},", other.addr()) } else { String::new() };
         let store = start + &server.tls_url().unwrap().replace("://", "://app@") + "?sslrootcert=ca&sslcert=client";
         write("client", &[old.server(), old.key()].concat());
-        symlink(write("password", "\"first\"\n"), folder.path().join("link")).unwrap();
+        symlink(write("password", "\"first\"\n"), directory.path().join("link")).unwrap();
         let start = |script| {
             let mut command = hasp(&store, "run --password-file link --ttl 10m --wait 10m job -- sh -c");
-            Running::start(command.arg(script).current_dir(folder.path()).stdin(Stdio::piped()))
+            Running::start(command.arg(script).current_dir(directory.path()).stdin(Stdio::piped()))
         };
         let mut holder = start("echo held; cat");
         assert_eq!(holder.line(), "held", "{}", holder.messages());
@@ -55,7 +55,7 @@ fn a_holder_and_a_standby_outlive_a_late_password_and_certificate() {
             send(&server, line);
         }
         standby.wait_for_message("it is empty");
-        standby.wait_for_message("no whole certificate");
+        standby.wait_for_message("no complete certificate");
         write("client", &[new.server(), new.key()].concat());
         block_until("the last password is refused", || {
             !server.command::<Vec<lock_redis::redis::Value>>(&["ACL", "LOG"]).unwrap().is_empty()
@@ -71,7 +71,7 @@ fn a_holder_and_a_standby_outlive_a_late_password_and_certificate() {
 
 #[test]
 fn a_self_signed_server_must_be_the_named_one_and_have_the_right_name_and_dates() {
-    let (folder, key) = (TempFolder::new("hasp-secrets-").unwrap(), KeyPair::generate().unwrap());
+    let (directory, key) = (TempFolder::new("hasp-secrets-").unwrap(), KeyPair::generate().unwrap());
     let certificate = |name: &str, last_year, key: &KeyPair| {
         let mut settings = CertificateParams::new([name.to_owned()]).unwrap();
         (settings.is_ca, settings.not_after) =
@@ -88,7 +88,7 @@ fn a_self_signed_server_must_be_the_named_one_and_have_the_right_name_and_dates(
         let own = certificate(name, last_year, &key);
         let server = RedisServer::builder().tls(&own, &key.serialize_pem()).start().unwrap();
         let store =
-            format!("{}?sslrootcert={}", server.tls_url().unwrap(), write(&folder, "ca", named.unwrap_or(&own)));
+            format!("{}?sslrootcert={}", server.tls_url().unwrap(), write(&directory, "ca", named.unwrap_or(&own)));
         let ended = run(&store, "run job -- true");
         assert!((ended.code == 0) == message.is_empty() && ended.messages.contains(message), "{ended:?}");
         assert_eq!(run(&store, "doctor --json").output.contains("locks need"), message.is_empty());
@@ -110,12 +110,12 @@ fn the_forms_of_redis_cli_get_advice_without_the_password() {
 }
 
 #[test]
-fn an_oversized_file_among_the_authorities_of_the_system_is_refused_for_each_store() {
-    let (folder, server) = (TempFolder::new("hasp-secrets-").unwrap(), RedisServer::start().unwrap());
-    let huge = folder.path().join("huge");
+fn an_oversized_file_among_the_cas_of_the_system_is_refused_for_each_store() {
+    let (directory, server) = (TempFolder::new("hasp-secrets-").unwrap(), RedisServer::start().unwrap());
+    let huge = directory.path().join("huge");
     fs::File::create(&huge).unwrap().set_len(65 << 20).unwrap();
     for scheme in ["rediss", "redlock:rediss", "etcds", "zookeepers", "postgres"] {
-        for (variable, path) in [("SSL_CERT_FILE", &*huge), ("SSL_CERT_DIR", folder.path())] {
+        for (variable, path) in [("SSL_CERT_FILE", &*huge), ("SSL_CERT_DIR", directory.path())] {
             let ended = outcome(hasp(&format!("{scheme}://{}", server.addr()), "status job").env(variable, path));
             assert!(ended.code == 64 && ended.messages.contains(&format!("MiB; correct {variable}")), "{ended:?}");
         }
@@ -124,12 +124,12 @@ fn an_oversized_file_among_the_authorities_of_the_system_is_refused_for_each_sto
 
 #[test]
 fn a_space_after_a_new_password_is_reported() {
-    let (server, folder) = (RedisServer::start().unwrap(), TempFolder::new("hasp-secrets-").unwrap());
+    let (server, directory) = (RedisServer::start().unwrap(), TempFolder::new("hasp-secrets-").unwrap());
     send(&server, "ACL SETUSER app on >first ~* &* +@all");
     let store = format!("redis://app@{}", server.addr());
-    let file = write(&folder, "password", "first");
+    let file = write(&directory, "password", "first");
     let (holder, input) = Running::hold_with(hasp(&store, "hold job --ttl 10m --password-file").arg(file));
-    write(&folder, "password", "second ");
+    write(&directory, "password", "second ");
     server.command::<()>(&["ACL", "SETUSER", "app", "resetpass", ">second "]).unwrap();
     send(&server, "CLIENT KILL USER app");
     drop(input);

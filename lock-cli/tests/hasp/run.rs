@@ -1,4 +1,5 @@
-//! `hasp run`, with real processes and a real Redis: exit codes, signals, input and output, and the ends of its processes.
+//! `hasp run`, with real processes and a real Redis: exit codes, signals, input and output, and the ends of its
+//! processes.
 
 use std::fs::{self, File};
 use std::io::{Read, Write};
@@ -47,8 +48,8 @@ fn the_exit_code_says_what_happened() {
         let ended = outcome(&mut script(&url, command));
         assert_eq!((ended.code, &*ended.messages), (code, ""), "{command}");
     }
-    let folder = TempFolder::new("text").unwrap();
-    fs::write(folder.path().join("text"), "text").unwrap();
+    let directory = TempFolder::new("text").unwrap();
+    fs::write(directory.path().join("text"), "text").unwrap();
     let (holder, _input) = Running::hold(&url, "held");
     let closed = WrongAddress::closed().unwrap();
     for (arguments, code, message) in [
@@ -64,7 +65,7 @@ fn the_exit_code_says_what_happened() {
         (format!("run k --store redis://{closed} --connect-limit 2s -- true"), 69, "check that the server is up"),
         ("run k --shell -- a b".to_owned(), 64, "in quotes"),
     ] {
-        let ended = outcome(hasp(&url, &arguments).current_dir(folder.path()));
+        let ended = outcome(hasp(&url, &arguments).current_dir(directory.path()));
         assert_eq!(ended.code, code, "{arguments}: {}", ended.messages);
         assert!(ended.messages.contains(message), "{arguments}: {}", ended.messages);
         assert_eq!(ended.messages.trim_end().lines().count(), 1, "{arguments}: {}", ended.messages);
@@ -285,21 +286,21 @@ fn a_process_that_outlives_the_command_is_reported() {
     let left = running.line().parse().unwrap();
     let ended = running.end();
     assert_eq!(ended.code, 0);
-    assert!(ended.messages.contains("run on without the lock"), "{}", ended.messages);
+    assert!(ended.messages.contains("still run without the lock"), "{}", ended.messages);
     signal(left, Signal::SIGKILL);
 }
 
 #[test]
 fn many_commands_run_one_after_the_other() {
     let server = RedisServer::start().unwrap();
-    let folder = TempFolder::new("journal").unwrap();
-    let journal = folder.path().join("journal");
+    let directory = TempFolder::new("journal").unwrap();
+    let journal = directory.path().join("journal");
     File::create(&journal).unwrap();
     // A killed command writes no end. So the next one writes a begin after a begin, and nothing is in between.
     let command = "echo begin $$ >> journal; sleep 0.02; echo end $$ >> journal";
     let count = quick_or_full(15, 50);
     let mut running: Vec<_> =
-        (0..count).map(|_| Running::start(script(&server.url(), command).current_dir(folder.path()))).collect();
+        (0..count).map(|_| Running::start(script(&server.url(), command).current_dir(directory.path()))).collect();
     let killed: Vec<_> = (0..count).step_by(5).collect();
     for index in &killed {
         running[*index].signal(Signal::SIGKILL);

@@ -18,11 +18,11 @@ pub(crate) fn quick_etcd() -> EtcdClusterBuilder {
     EtcdCluster::builder().quick()
 }
 
-/// A folder, and the URL of a store in it.
+/// A directory, and the URL of a store in it.
 pub(crate) fn local_store() -> (TempFolder, String) {
-    let folder = TempFolder::new("hasp-local-").unwrap();
-    let store = format!("local:{}", folder.path().join("locks").display());
-    (folder, store)
+    let directory = TempFolder::new("hasp-local-").unwrap();
+    let store = format!("local:{}", directory.path().join("locks").display());
+    (directory, store)
 }
 
 /// A path as one value in a configuration of Redis, or in a connection string of PostgreSQL.

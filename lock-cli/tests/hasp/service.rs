@@ -40,7 +40,7 @@ async fn lock_once(locks: &Locks) {
 #[test]
 fn both_exclude_each_other_on_every_store() {
     let (nodes, etcd) = (RedisNodes::start(3).unwrap(), quick_etcd().start().unwrap());
-    let (postgres, (_folder, local)) = (PostgresServer::start().unwrap(), local_store());
+    let (postgres, (_directory, local)) = (PostgresServer::start().unwrap(), local_store());
     for url in [
         local + "?prefix=jobs",
         nodes[0].url() + "?prefix=jobs:&db=1",
@@ -101,10 +101,10 @@ async fn a_service_learns_of_a_missing_permission_at_its_start() {
 }
 
 #[tokio::test]
-async fn secrets_add_the_password_to_the_user_and_the_authority_of_the_url() {
-    let (own, folder) = (Certificates::new().unwrap(), TempFolder::new("hasp-service-").unwrap());
-    let authority = folder.path().join("ca.crt");
-    fs::write(&authority, own.authority()).unwrap();
+async fn secrets_add_the_password_to_the_user_and_the_ca_of_the_url() {
+    let (own, directory) = (Certificates::new().unwrap(), TempFolder::new("hasp-service-").unwrap());
+    let ca = directory.path().join("ca.crt");
+    fs::write(&ca, own.authority()).unwrap();
     let redis = RedisServer::builder().tls(own.server(), own.key()).start().unwrap();
     redis.command::<()>(&["ACL", "SETUSER", "app", "on", ">right", "~*", "&*", "+@all"]).unwrap();
     let postgres = PostgresServer::builder().password("right").tls(own.server(), own.key()).start().unwrap();
@@ -119,7 +119,7 @@ async fn secrets_add_the_password_to_the_user_and_the_authority_of_the_url() {
         format!("postgres://hasp@{}/hasp?sslmode=verify-full&", postgres.addr()),
     ] {
         let secrets = Secrets::new(Login::new().with_password("hunter2"));
-        let connector = patient(&format!("{start}sslrootcert={}", authority.display())).with_secrets(secrets.clone());
+        let connector = patient(&format!("{start}sslrootcert={}", ca.display())).with_secrets(secrets.clone());
         let error = connector.clone().connect().await.unwrap_err();
         assert_eq!(error.advice().and_then(Advice::remedy), Some(Remedy::Login), "{error}");
         assert!(!format!("{error:#?}").contains("hunter2"), "{error:#?}");

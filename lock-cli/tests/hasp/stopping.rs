@@ -60,11 +60,11 @@ fn no_rival_starts_while_a_process_of_a_stopped_command_works() {
 }
 
 fn stop_beside_a_rival(options: &str, script: &str, stop: Stop) {
-    let (folder, store) = local_store();
-    let read = |name| fs::read_to_string(folder.path().join(name)).unwrap_or_default();
-    folder.write_script("worker", WORKER).unwrap();
+    let (directory, store) = local_store();
+    let read = |name| fs::read_to_string(directory.path().join(name)).unwrap_or_default();
+    directory.write_script("worker", WORKER).unwrap();
     let mut command = hasp(&store, &format!("run {options} --grace 1m -c"));
-    command.arg(format!("ulimit -c 0; echo $$ > pid; {script}")).env("HASP", HASP).current_dir(folder.path());
+    command.arg(format!("ulimit -c 0; echo $$ > pid; {script}")).env("HASP", HASP).current_dir(directory.path());
     let mut terminal = Terminal::start(&command);
     terminal.wait_for("works");
     let command = Pid::from_raw(read("pid").trim().parse().unwrap());
@@ -83,7 +83,7 @@ fn stop_beside_a_rival(options: &str, script: &str, stop: Stop) {
 
 #[test]
 fn a_process_that_ignores_the_stop_is_killed_after_the_grace_or_with_the_lock() {
-    let (_folder, store) = local_store();
+    let (_directory, store) = local_store();
     let stopped = |options| {
         let mut command = hasp(&store, &format!("run {options} -c"));
         let mut running = Running::start(command.arg("(trap '' TERM; echo works; sleep 100; echo wrong) & wait"));
@@ -112,7 +112,7 @@ fn a_process_that_ignores_the_stop_is_killed_after_the_grace_or_with_the_lock() 
 /// A service manager signals each process by itself.
 #[test]
 fn a_job_that_answers_a_signal_before_hasp_does_is_not_recorded() {
-    let (_folder, store) = local_store();
+    let (_directory, store) = local_store();
     for first in ["launcher", "supervisor"] {
         let mut command = hasp(&store, "run k --at-least-once 1 --keep 1h -c");
         let mut running = Running::start(command.arg("echo $PPID; exec cat").stdin(Stdio::piped()));
@@ -134,7 +134,7 @@ fn a_job_that_answers_a_signal_before_hasp_does_is_not_recorded() {
 
 #[test]
 fn a_job_that_signals_its_own_group_is_recorded() {
-    let (_folder, store) = local_store();
+    let (_directory, store) = local_store();
     let ended = outcome(hasp(&store, "run k --at-least-once 1 --keep 1h -c").arg("trap : TERM; kill 0"));
     assert_eq!(status(&store, "k#hasp-once:1")["held"], true, "{ended:?}");
 }
@@ -143,14 +143,14 @@ fn a_job_that_signals_its_own_group_is_recorded() {
 /// of the lower number first.
 #[test]
 fn with_single_child_only_the_command_gets_a_signal() {
-    let (folder, store) = local_store();
+    let (directory, store) = local_store();
     let worker = "#!/bin/sh\ntrap 'echo direct' TERM; trap 'echo forwarded; exit' PROF; echo works
         while [ -e worker ]; do sleep 0.05; done";
-    folder.write_script("worker", worker).unwrap();
+    directory.write_script("worker", worker).unwrap();
     for (options, expected) in [("", "direct\nforwarded\n"), ("--single-child", "forwarded\n")] {
         let mut command = hasp(&store, &format!("run k {options} --grace 1m -c"));
         let entry = "trap 'kill -s PROF $!; exit 3' TERM; ./worker & wait";
-        let mut running = Running::start(command.arg(entry).current_dir(folder.path()));
+        let mut running = Running::start(command.arg(entry).current_dir(directory.path()));
         assert_eq!(running.line(), "works");
         running.signal(SIGTERM);
         let ended = running.end();
@@ -160,7 +160,7 @@ fn with_single_child_only_the_command_gets_a_signal() {
 
 #[test]
 fn with_single_child_the_kill_still_reaches_all_processes() {
-    let (_folder, store) = local_store();
+    let (_directory, store) = local_store();
     let worker = r#"sh -c 'trap "echo signalled" TERM; echo works; sleep 100; echo survived'"#;
     for code in [143, 76] {
         let mut command = hasp(&store, "run k --single-child --ttl 9s --grace 500ms -c");

@@ -30,7 +30,7 @@ const ENCODED: &str = "hunter2%2F%23%25%2C%40%3A";
 fn a_single_redis_is_reached_over_tcp_a_socket_and_tls() {
     let certificates = Certificates::new().unwrap();
     let server = RedisServer::builder().tls(certificates.server(), certificates.key()).start().unwrap();
-    let (_folder, authority) = file(certificates.authority());
+    let (_directory, ca) = file(certificates.authority());
     let monitor = server.monitor().unwrap();
     let url = server.url();
     for (store, key) in [
@@ -43,7 +43,7 @@ fn a_single_redis_is_reached_over_tcp_a_socket_and_tls() {
         (server.tls_url().unwrap(), "hasp:orders/42"),
     ] {
         monitor.clear().unwrap();
-        assert!(has_token(&succeeds(hold(&store).env("SSL_CERT_FILE", &authority))), "{store}");
+        assert!(has_token(&succeeds(hold(&store).env("SSL_CERT_FILE", &ca))), "{store}");
         let commands = monitor.commands().unwrap();
         assert!(commands.iter().any(|command| command.arguments.iter().any(|argument| argument == key)), "{store}");
     }
@@ -77,9 +77,9 @@ fn a_redis_cluster_is_reached_with_and_without_tls() {
     let chain = certificates.server().to_owned() + certificates.authority();
     let cluster = RedisCluster::builder().password(PASSWORD).tls(&chain, certificates.key()).start().unwrap();
     cluster.set_automatic_failover(false).unwrap();
-    let (_folder, authority) = file(certificates.authority());
+    let (_directory, ca) = file(certificates.authority());
     let store = format!("rediss-cluster://:{ENCODED}@{}", hosts(&cluster.urls()));
-    assert!(has_token(&succeeds(hold(&store).env("SSL_CERT_FILE", authority))));
+    assert!(has_token(&succeeds(hold(&store).env("SSL_CERT_FILE", ca))));
 }
 
 #[test]
@@ -111,7 +111,7 @@ fn etcd_is_reached_with_a_password_and_tls() {
     let certificates = Certificates::new().unwrap();
     let cluster =
         quick_etcd().members(3).default_timing().tls(certificates.server(), certificates.key()).start().unwrap();
-    let (_folder, authority) = file(certificates.authority());
+    let (_directory, ca) = file(certificates.authority());
     let hosts_of = |url: fn(&EtcdMember) -> String| hosts(&cluster.members().iter().map(url).collect::<Vec<_>>());
     let (plain, tls) = (hosts_of(EtcdMember::url), hosts_of(|member| member.tls_url().unwrap()));
     assert!(has_token(&succeeds(&mut hold(&format!("etcd://{plain}?prefix=")))));
@@ -121,7 +121,7 @@ fn etcd_is_reached_with_a_password_and_tls() {
     cluster.call("/v3/auth/enable", &json!({})).unwrap();
     for query in ["", "?sslrootcert=system"] {
         let store = format!("etcds://root:{ENCODED}@{tls}{query}");
-        assert!(has_token(&succeeds(hold(&store).env("SSL_CERT_FILE", &authority))));
+        assert!(has_token(&succeeds(hold(&store).env("SSL_CERT_FILE", &ca))));
     }
     let message = fails(hold(&format!("etcd://root@{plain}")).env("HASP_PASSWORD", "hunter2"), UNAVAILABLE);
     assert!(message.contains("password"), "{message}");
@@ -143,8 +143,8 @@ fn postgres_is_reached_with_a_password_tls_and_a_socket() {
     let certificates = Certificates::new().unwrap();
     let builder = PostgresServer::builder().password(PASSWORD).tls(certificates.server(), certificates.key());
     let server = builder.start().unwrap();
-    let (_folder, authority) = file(certificates.authority());
-    let (_other_folder, password) = file(&format!("{PASSWORD}\n"));
+    let (_directory, ca) = file(certificates.authority());
+    let (_other_directory, password) = file(&format!("{PASSWORD}\n"));
     let without = format!("postgresql://hasp@{}/hasp", server.addr());
     succeeds(&mut hold(&server.url()));
     succeeds(hold(&without).env("HASP_PASSWORD", PASSWORD));
@@ -153,11 +153,11 @@ fn postgres_is_reached_with_a_password_tls_and_a_socket() {
     assert!(message.contains("password"), "{message}");
 
     let tls = server.url() + "?sslmode=verify-full";
-    succeeds(hold(&tls).env("SSL_CERT_FILE", authority));
+    succeeds(hold(&tls).env("SSL_CERT_FILE", ca));
     fails(&mut hold(&tls), UNAVAILABLE);
     let socket = server.unix_socket();
-    let folder = utf8_percent_encode(socket.parent().unwrap().to_str().unwrap(), NON_ALPHANUMERIC);
-    succeeds(&mut hold(&format!("postgres://hasp@{folder}:{}/hasp", server.port())));
+    let directory = utf8_percent_encode(socket.parent().unwrap().to_str().unwrap(), NON_ALPHANUMERIC);
+    succeeds(&mut hold(&format!("postgres://hasp@{directory}:{}/hasp", server.port())));
 }
 
 #[test]
@@ -188,7 +188,7 @@ fn the_first_hasp_that_may_create_tables_in_postgres_does_so() {
 #[test]
 fn the_password_comes_from_the_url_a_file_or_the_environment() {
     let server = RedisServer::builder().password(PASSWORD).start().unwrap();
-    let (_folder, path) = file(&format!("{PASSWORD}\n"));
+    let (_directory, path) = file(&format!("{PASSWORD}\n"));
     let store = format!("redis://{}", server.addr());
     let complete = format!("redis://:{ENCODED}@{}", server.addr());
     succeeds(hold(&store).arg("--password-file").arg(&path));
@@ -220,7 +220,7 @@ fn the_arguments_of_a_running_hasp_never_contain_the_password() {
 }
 
 #[test]
-fn a_store_that_cannot_be_reached_is_tried_until_the_connect_limit() {
+fn a_store_that_cannot_be_reached_is_tried_until_the_connect_timeout() {
     let address = WrongAddress::closed().unwrap();
     thread::scope(|scope| {
         for store in ["redis://", "redis-cluster://", "redlock:redis://", "etcd://", "zookeeper://", "postgres://"] {
@@ -376,10 +376,10 @@ fn hosts(urls: &[String]) -> String {
     urls.iter().map(host).collect::<Vec<_>>().join(",")
 }
 
-/// A file with this text. The folder is removed with the first value.
+/// A file with this text. The directory is removed with the first value.
 fn file(text: &str) -> (TempFolder, PathBuf) {
-    let folder = TempFolder::new("hasp-stores-").unwrap();
-    let path = folder.path().join("file");
+    let directory = TempFolder::new("hasp-stores-").unwrap();
+    let path = directory.path().join("file");
     fs::write(&path, text).unwrap();
-    (folder, path)
+    (directory, path)
 }

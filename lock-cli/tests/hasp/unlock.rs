@@ -25,7 +25,7 @@ fn a_script_needs_force_and_yes() {
     assert_eq!(unlocked.code, 0);
     let message = format!("`k` is free; hasp hold (pid {}", holder.pid());
     assert!(unlocked.messages.contains(&message), "{}", unlocked.messages);
-    let most = unlocked.duration_after("may work on until its next renewal, for at most ");
+    let most = unlocked.duration_after("may keep working until its next renewal, for at most ");
     assert!(!most.is_zero() && most <= Duration::from_secs(9), "{most:?}");
     assert_eq!(holder.end().code, 76);
 

@@ -11,45 +11,45 @@ use lock_testkit::{Certificates, TempFolder, ZooKeeperEnsemble};
 use crate::program::{Running, hasp, outcome, run};
 
 static SERVER: LazyLock<(ZooKeeperEnsemble, Certificates, TempFolder)> = LazyLock::new(|| {
-    let (own, folder) = (Certificates::new().unwrap(), TempFolder::new("hasp-certificates-").unwrap());
-    let [server, authority] = ["own.pem", "ca.crt"].map(|name| folder.path().join(name));
+    let (own, directory) = (Certificates::new().unwrap(), TempFolder::new("hasp-certificates-").unwrap());
+    let [server, ca] = ["own.pem", "ca.crt"].map(|name| directory.path().join(name));
     fs::write(&server, identity(&own)).unwrap();
-    fs::write(&authority, own.authority()).unwrap();
-    let builder = ZooKeeperEnsemble::builder(1).tls(&server, &authority).config("maxSessionTimeout", "600000");
-    (builder.start().unwrap(), own, folder)
+    fs::write(&ca, own.authority()).unwrap();
+    let builder = ZooKeeperEnsemble::builder(1).tls(&server, &ca).config("maxSessionTimeout", "600000");
+    (builder.start().unwrap(), own, directory)
 });
 
 #[test]
 fn both_sides_check_the_certificates() {
-    let (server, _, folder) = &*SERVER;
+    let (server, _, directory) = &*SERVER;
     let tls = server.tls_addr(0).unwrap();
-    let in_folder = |store: &str, arguments| outcome(hasp(store, arguments).current_dir(folder.path()));
+    let in_directory = |store: &str, arguments| outcome(hasp(store, arguments).current_dir(directory.path()));
     // With two hosts, the servers vote.
     let second = Proxy::start_opaque(tls).unwrap();
     let complete = format!("zookeepers://{tls},{}?sslrootcert=ca.crt&sslcert=own.pem&acl=creator", second.addr());
     for (store, code, message) in [
         (complete.clone(), 0, ""),
         (complete.replace("ca.crt", "own.pem"), 0, ""),
-        (format!("zookeepers://{tls}?sslcert=own.pem"), 69, "its authority is unknown"),
+        (format!("zookeepers://{tls}?sslcert=own.pem"), 69, "its CA is unknown"),
         (format!("zookeepers://{tls}?sslrootcert=ca.crt"), 69, "?sslcert=FILE&sslkey=FILE"),
         (format!("zookeeper://{tls}?sslrootcert=ca.crt"), 64, "zookeepers://"),
     ] {
-        let ended = in_folder(&store, "run --ttl 5m job -- true");
+        let ended = in_directory(&store, "run --ttl 5m job -- true");
         let is_right = ended.messages.contains(message) && ended.messages.lines().count() == usize::from(code != 0);
         assert!(ended.code == code && is_right, "{store}: {ended:?}");
     }
-    let doctor = in_folder(&complete, "doctor --json");
+    let doctor = in_directory(&complete, "doctor --json");
     let report: serde_json::Value = serde_json::from_str(&doctor.output).expect(&doctor.messages);
     assert_eq!(report["unchecked"], serde_json::json!([]), "{report}");
 }
 
 #[test]
 fn a_holder_reads_its_certificate_for_each_connection_and_survives_a_refused_one() {
-    let (server, own, folder) = &*SERVER;
+    let (server, own, directory) = &*SERVER;
     let proxy = Proxy::start_opaque(server.tls_addr(0).unwrap()).unwrap();
-    let [file, authority] = ["changing.pem", "ca.crt"].map(|name| folder.path().join(name).display().to_string());
+    let [file, ca] = ["changing.pem", "ca.crt"].map(|name| directory.path().join(name).display().to_string());
     fs::write(&file, identity(own)).unwrap();
-    let store = format!("zookeepers://{}?sslrootcert={authority}&sslcert={file}&prefix=/changing", proxy.addr());
+    let store = format!("zookeepers://{}?sslrootcert={ca}&sslcert={file}&prefix=/changing", proxy.addr());
     let (holder, input) = Running::hold(&store, "--ttl 5m job");
 
     fs::write(&file, identity(&Certificates::new().unwrap())).unwrap();

@@ -1,4 +1,4 @@
-//! A member that has reported its state, and further questions to it.
+//! A member that has reported its state, and further requests to it.
 
 use std::error::Error;
 use std::time::Duration;
@@ -7,8 +7,8 @@ use etcd_client::{Client, Error as ClientError, ResponseHeader, StatusResponse};
 use lock_etcd::EtcdOptions;
 use tokio::time::timeout;
 
-/// How long a member may take to answer once it is connected, unless the request limit is longer.
-const LIMIT: Duration = Duration::from_secs(2);
+/// How long a member may take to answer once it is connected, unless the request timeout is longer.
+const MIN_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) struct Member {
     pub(super) host: String,
@@ -26,7 +26,8 @@ impl Member {
             let mut client = lock_etcd::cli::connect(endpoint, options).await?;
             let status = client.status().await?;
             let is_tls = endpoint.starts_with("https://");
-            let (connect_limit, request_limit) = (options.connect_limit, options.request_limit.max(LIMIT));
+            let (connect_limit, request_limit) =
+                (options.connect_limit, options.request_limit.max(MIN_REQUEST_TIMEOUT));
             Ok(Self { host: host(endpoint), is_tls, connect_limit, request_limit, client, status })
         };
         within(options.connect_limit, connecting).await
@@ -50,7 +51,7 @@ pub(super) fn host(endpoint: &str) -> String {
     endpoint.split_once("://").map_or(endpoint, |(_scheme, host)| host).to_owned()
 }
 
-/// The server's words, or the innermost error of the connection.
+/// The server's message, or the innermost error of the connection.
 fn reason(error: &ClientError) -> String {
     let ClientError::GRpcStatus(status) = error else { return error.to_string() };
     let cause = std::iter::successors(status.source(), |error| Error::source(*error)).last();

@@ -6,10 +6,10 @@ use super::super::finding::Finding;
 use super::super::plain_text;
 use super::member::Member;
 
-/// From which share of the quota on the size is reported, in percent.
+/// A database that uses this percentage of its quota gets a note.
 const NEARLY_FULL: i64 = 70;
 
-/// From how many revisions on a missing compaction is reported. An acquire and a release are two.
+/// This many revisions without a compaction get a note. Each acquisition and each release adds one.
 const MANY_REVISIONS: i64 = 100_000;
 
 const COMPACT: &str = "start etcd with --auto-compaction-mode=periodic --auto-compaction-retention=1h";
@@ -43,7 +43,7 @@ pub(super) async fn quota(members: &[Member]) -> Vec<Finding> {
         match quota_of(member).await {
             Ok(quota) => sizes.push((size.saturating_mul(100) / quota, size, quota)),
             Err(why) => {
-                let why = format!("{} has {} MB, but does not tell its quota: {why}", member.host, size / 1_000_000);
+                let why = format!("{} has {} MB, but does not report its quota: {why}", member.host, size / 1_000_000);
                 let fix = "compare the size with --quota-backend-bytes, which is 2147 MB unless set";
                 unchecked.push(Finding::unchecked("quota", why).fix(fix));
             }
@@ -79,7 +79,7 @@ pub(super) async fn compaction(member: &Member, key: &str) -> Finding {
 fn never_compacted(revisions: i64) -> Finding {
     let found = format!("none in {revisions} revisions");
     if revisions < MANY_REVISIONS {
-        return Finding::ok("compaction", found, "so few revisions need none yet");
+        return Finding::ok("compaction", found, "so few revisions need no compaction yet");
     }
     Finding::note("compaction", found, "every acquire and release takes space until the quota is used up").fix(COMPACT)
 }
@@ -97,7 +97,7 @@ async fn quota_of(member: &Member) -> Result<i64, String> {
     let value = metrics.lines().find_map(|line| line.strip_prefix("etcd_server_quota_backend_bytes "));
     // Written like 2.147483648e+09.
     let bytes = value.and_then(|value| format!("{:.0}", value.trim().parse::<f64>().ok()?).parse().ok());
-    bytes.filter(|bytes| *bytes > 0).ok_or_else(|| "its metrics name none".to_owned())
+    bytes.filter(|bytes| *bytes > 0).ok_or_else(|| "its metrics do not include it".to_owned())
 }
 
 #[cfg(test)]

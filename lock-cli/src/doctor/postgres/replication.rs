@@ -14,7 +14,7 @@ const SILENT_REPLICA: &str = "silent replica";
 
 /// Patroni's default `ttl` of 30 s and `loop_wait` of 10 s, and the promotion.
 const PATRONI: Duration = Duration::from_secs(45);
-/// A replica that becomes synchronous ends the wait with its next report, by default within this time.
+/// When a spare replica becomes synchronous, commits wait for its next status report. This is the default interval.
 const STATUS_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(super) fn check(settings: &Row, store: &Postgres) -> Result<Vec<Finding>, Error> {
@@ -42,7 +42,7 @@ pub(super) fn check(settings: &Row, store: &Postgres) -> Result<Vec<Finding>, Er
     } else {
         return Ok(vec![Finding::ok(CHECK, found, "no replica is connected now, and none has a slot")]);
     };
-    findings.push(Failover::new(PATRONI, request_limit).not_told("your failover tool decides", "Patroni's defaults"));
+    findings.push(Failover::new(PATRONI, request_limit).unreported("your failover tool decides", "Patroni's defaults"));
     Ok(findings)
 }
 

@@ -25,7 +25,7 @@ pub(super) async fn check(urls: &[String], access: &Access) -> Vec<Finding> {
             if masters.is_empty() {
                 findings.extend(Server::unknown("the cluster names no master"));
             }
-            let own = join_all(masters.iter().map(|master| Own::ask(master, access)));
+            let own = join_all(masters.iter().map(|master| MasterState::ask(master, access)));
             let (own, of_masters) = tokio::join!(own, check_each(&masters, Place::InCluster, access));
             findings.extend(open_slots(&own));
             findings.extend(of_masters);
@@ -96,13 +96,13 @@ fn count_slots(field: &str) -> Option<usize> {
     Some((first.parse::<u16>().ok()?..=last.parse().ok()?).len())
 }
 
-/// What a master tells only about itself.
-struct Own {
+/// The state that each master reports only about itself.
+struct MasterState {
     open_slots: Vec<u16>,
     node_timeout: Known<Duration>,
 }
 
-impl Own {
+impl MasterState {
     async fn ask(master: &Client, access: &Access) -> RedisResult<Self> {
         let mut connection = connect(master, access).await?;
         let nodes: String = cmd("CLUSTER").arg("NODES").query_async(&mut connection).await?;
@@ -117,7 +117,7 @@ impl Own {
 }
 
 /// Only a note, because each resharding opens slots for a moment.
-fn open_slots(masters: &[RedisResult<Own>]) -> Option<Finding> {
+fn open_slots(masters: &[RedisResult<MasterState>]) -> Option<Finding> {
     let open: BTreeSet<_> = masters.iter().flatten().flat_map(|master| &master.open_slots).collect();
     let found = format!("{} open, such as slot {}", open.len(), open.first()?);
     let meaning = "while a slot is being moved, its locks may be neither acquired nor renewed";
@@ -127,7 +127,7 @@ fn open_slots(masters: &[RedisResult<Own>]) -> Option<Finding> {
     )
 }
 
-fn failover(masters: Vec<RedisResult<Own>>, access: &Access) -> Option<Finding> {
+fn failover(masters: Vec<RedisResult<MasterState>>, access: &Access) -> Option<Finding> {
     // Up to half a timeout passes before the ping that times out, and another half before the masters agree.
     let after = |timeout: Duration| Failover::new(timeout * 2 + ELECTION, access.options().request_limit);
     let timeouts = masters.into_iter().map(|master| master.map_err(|error| reason(&error))?.node_timeout);
@@ -136,6 +136,6 @@ fn failover(masters: Vec<RedisResult<Own>>, access: &Access) -> Option<Finding> 
             let longest = timeouts.into_iter().max()?;
             after(longest).finding(format!("{NODE_TIMEOUT} {}", longest.as_millis()))
         }
-        Err(why) => after(DEFAULT_NODE_TIMEOUT).not_told(why, "the default cluster-node-timeout"),
+        Err(why) => after(DEFAULT_NODE_TIMEOUT).unreported(why, "the default cluster-node-timeout"),
     })
 }

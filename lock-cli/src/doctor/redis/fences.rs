@@ -1,4 +1,4 @@
-//! The memory of the last fencing tokens, which stay when their locks have ended.
+//! Estimates the memory that fences use. A fence is the key that keeps a lock's last fencing token after its release.
 
 use lock_redis::redis::aio::MultiplexedConnection;
 use lock_redis::redis::{RedisResult, cmd, pipe};
@@ -17,7 +17,7 @@ const SAMPLE: u32 = 1_000;
 /// Fewer fences say nothing about their rate.
 const ENOUGH_FOR_A_RATE: u64 = 10_000;
 
-/// Fences that were written within a shorter time count as the work of this time.
+/// The rate is averaged over at least this time, so that a short burst does not inflate it.
 const SHORTEST_SPAN_MS: u64 = 60_000;
 
 const MEGABYTE: u64 = 1_000_000;
@@ -29,8 +29,8 @@ const TOO_MUCH: u64 = 1_000 * MEGABYTE;
 #[derive(Debug)]
 pub(super) struct Fences {
     bytes: u64,
-    /// The bytes when as many fences expire as are written, if all belong to new names.
-    bytes_at_last: u64,
+    /// The bytes in the steady state, when fences expire as fast as they are written. It assumes that each name is new.
+    steady_bytes: u64,
 }
 
 impl Fences {
@@ -49,27 +49,27 @@ impl Fences {
         let of_all = |of_sample: u64| of_sample.saturating_mul(keys) / (sample.len() as u64).max(1);
         let bytes = of_all(bytes);
         if of_all(count) < ENOUGH_FOR_A_RATE {
-            return Ok(Self { bytes, bytes_at_last: bytes });
+            return Ok(Self { bytes, steady_bytes: bytes });
         }
-        // The ttls differ by the time in which these fences were written. The longest is about their lifetime.
+        // The spread of the ttls is the period in which these fences were written. The longest is about their lifetime.
         let ttls: Vec<i64> = ttls.query_async(connection).await?;
         let ttls = ttls.into_iter().filter_map(|ttl| u64::try_from(ttl).ok());
         let (shortest, longest) = (ttls.clone().min().unwrap_or(0), ttls.max().unwrap_or(0));
         let span = (longest - shortest).max(SHORTEST_SPAN_MS);
-        Ok(Self { bytes, bytes_at_last: bytes.max((bytes / 1_000).saturating_mul(longest) / span * 1_000) })
+        Ok(Self { bytes, steady_bytes: bytes.max((bytes / 1_000).saturating_mul(longest) / span * 1_000) })
     }
 
     /// `memory` is how many bytes the server may use, if that is known.
     pub(super) fn finding(&self, memory: Option<u64>) -> Finding {
         let megabytes = |bytes: u64| bytes.div_ceil(MEGABYTE).max(1);
-        if self.bytes_at_last < memory.map_or(TOO_MUCH, |memory| TOO_MUCH.min(memory / 4)) {
+        if self.steady_bytes < memory.map_or(TOO_MUCH, |memory| TOO_MUCH.min(memory / 4)) {
             let found = format!("up to {} MB", megabytes(self.bytes));
             return Finding::ok(CHECK, found, "each name keeps its last fencing token, by default for a day");
         }
         let meaning = format!(
             "each name keeps its last fencing token; new names at this rate take {} MB, and a full server refuses new \
              locks",
-            megabytes(self.bytes_at_last)
+            megabytes(self.steady_bytes)
         );
         let finding = Finding::note(CHECK, format!("about {} MB", megabytes(self.bytes)), meaning);
         finding.fix("write ?retention=1h (`with_fence_outlives` in Rust) where many names are used, or add memory")

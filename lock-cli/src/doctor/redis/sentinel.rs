@@ -14,7 +14,7 @@ use crate::doctor::finding::Finding;
 
 const DOWN_AFTER: &str = "down-after-milliseconds";
 const DEFAULT_DOWN_AFTER: Duration = Duration::from_secs(30);
-/// About a second each for the next ping, the election, the promotion, and the news to the other sentinels.
+/// About a second each for the next ping, the election, the promotion, and notifying the other sentinels.
 const ELECTION: Duration = Duration::from_secs(4);
 
 /// Checks the sentinels, and the master that they name.
@@ -69,7 +69,7 @@ fn failover(sentinels: &[Sentinel], access: &Access) -> Finding {
         sentinels.iter().try_fold(Duration::ZERO, |longest, one| one.down_after.clone().map(|own| own.max(longest)));
     match longest {
         Ok(longest) => after(longest).finding(format!("{DOWN_AFTER} {}", longest.as_millis())),
-        Err(why) => after(DEFAULT_DOWN_AFTER).not_told(why, "the default down-after-milliseconds"),
+        Err(why) => after(DEFAULT_DOWN_AFTER).unreported(why, "the default down-after-milliseconds"),
     }
 }
 

@@ -13,8 +13,8 @@ use super::reason;
 use crate::doctor::clock::{self, unix_ms};
 use crate::doctor::finding::Finding;
 
-/// How long a server may take for each answer, unless the request limit is longer.
-const LIMIT: Duration = Duration::from_secs(2);
+/// How long a server may take for each answer, unless the request timeout is longer.
+const MIN_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The oldest version that can keep locks.
 const MIN_VERSION: (u32, u32) = (6, 0);
@@ -222,7 +222,7 @@ impl Server {
         Ok(match (replicas, place) {
             // A master keeps its backlog for a while after its last replica has left, by default for an hour.
             ("0", _) if self.info.field(&["repl_backlog_active"]) == Ok("1") => {
-                let meaning = "this server has replicated before, and a failover to a replica that is away loses \
+                let meaning = "this server has replicated before, and a failover to a disconnected replica loses \
                                every newer lock";
                 let finding = Finding::note("replication", "none", meaning).unless("a failover loses it");
                 finding.fix("do not promote a replica before it has caught up")
@@ -243,13 +243,15 @@ impl Server {
                                against which fencing tokens do not help";
                 Finding::note("replication", found, meaning).unless("a failover loses it").fix(
                     "pause writes for a planned failover, or use Valkey's COORDINATED \
-                     (docs/redis-connections.md#planned-failover); if two holders do damage, use etcd or ZooKeeper",
+                     (docs/redis-connections.md#planned-failover); if two holders do damage, use etcd or ZooKeeper, \
+                     and check fencing tokens",
                 )
             }
             _ => {
                 let meaning = "Redis does not wait for its replicas, so a failover may lose the last locks";
                 let finding = Finding::note("replication", found, meaning).unless("a failover loses it");
-                finding.fix("if two holders do damage, check fencing tokens, or use etcd or ZooKeeper")
+                finding
+                    .fix("if two holders do damage, check fencing tokens; etcd and ZooKeeper keep locks in a failover")
             }
         })
     }
@@ -308,7 +310,7 @@ pub(super) fn known<T>(command: &str, answer: RedisResult<T>) -> Known<T> {
 }
 
 pub(super) async fn connect(client: &Client, access: &Access) -> RedisResult<MultiplexedConnection> {
-    let limit = access.limits.request.unwrap_or_default().max(LIMIT);
+    let limit = access.limits.request.unwrap_or_default().max(MIN_REQUEST_TIMEOUT);
     lock_redis::cli::connect(client, &access.options().with_request_limit(limit)).await
 }
 

@@ -30,7 +30,8 @@ pub(super) async fn check(store: &ZooKeeper) -> Vec<Finding> {
         };
         match holder.await {
             Ok(Some(holder)) => ensembles.entry(Some(holder)).or_default().push(host.clone()),
-            // The members of an ensemble have the same users and paths, so those that refuse count as another one.
+            // The members of an ensemble have the same users and paths, so servers that refuse the client count as
+            // another ensemble.
             Err(error) if error.kind() == ErrorKind::Rejected => ensembles.entry(None).or_default().push(host.clone()),
             Ok(None) => findings.push(Finding::unchecked(CHECK, format!("{host}: the test lock was lost"))),
             Err(error) => findings.push(Finding::unchecked(CHECK, error)),

@@ -21,22 +21,22 @@ const SAMPLE: Timeouts = Timeouts { silence: Duration::from_secs(10), max_sessio
 pub(super) async fn check(members: &[&str], options: &ZooKeeperOptions) -> Option<Finding> {
     let asked = join_all(members.iter().map(async |host| {
         let answer = cli::ask(host, "conf", options).await.map_err(|error| format!("{host}: {error}"))?;
-        Timeouts::parse(&answer).ok_or_else(|| format!("{host} tells it only with conf in 4lw.commands.whitelist"))
+        Timeouts::parse(&answer).ok_or_else(|| format!("{host} reports it only with conf in 4lw.commands.whitelist"))
     }));
     let worst = asked.await.into_iter().reduce(|one, other| Ok(one?.worst(other?)))?;
     Some(finding(worst, options.request_limit))
 }
 
-fn finding(told: Result<Timeouts, String>, request_limit: Duration) -> Finding {
-    let Timeouts { silence, max_session } = *told.as_ref().unwrap_or(&SAMPLE);
+fn finding(reported: Result<Timeouts, String>, request_limit: Duration) -> Finding {
+    let Timeouts { silence, max_session } = *reported.as_ref().unwrap_or(&SAMPLE);
     let failover = Failover::new(silence + ELECTION, request_limit.max(SILENT_SERVER));
     let failover = failover.with_default_ttl(max_session.min(DEFAULT_SESSION) / 2);
-    let mut finding = match told {
+    let mut finding = match reported {
         Ok(_) => {
             let (silence, max_session) = (silence.as_millis(), max_session.as_millis());
             failover.finding(format!("tickTime * syncLimit {silence}, maxSessionTimeout {max_session}"))
         }
-        Err(why) => failover.not_told(why, "tickTime=2000 and syncLimit=5"),
+        Err(why) => failover.unreported(why, "tickTime=2000 and syncLimit=5"),
     };
     let session = failover.ttl() * 2;
     if session > max_session {

@@ -36,7 +36,7 @@ impl Outcome {
 /// A program that gets every signal. The tests may run in the background or under `nohup`, where some are ignored, and
 /// children inherit that.
 ///
-/// Each `hasp` among its processes has limits that outlast a stall of a busy machine. A test that waits for the end
+/// Each `hasp` among its processes has timeouts that outlast a stall of a busy machine. A test that waits for the end
 /// of one sets it shorter. The name `hasp` finds the program under test.
 pub(crate) fn program(name: &str) -> Command {
     let mut command = Command::new("env");

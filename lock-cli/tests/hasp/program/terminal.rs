@@ -36,8 +36,8 @@ impl Terminal {
         let mut session = program("setsid");
         session.args(["--ctty", "--wait"]).arg(command.get_program()).args(command.get_args());
         session.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
-        if let Some(folder) = command.get_current_dir() {
-            session.current_dir(folder);
+        if let Some(directory) = command.get_current_dir() {
+            session.current_dir(directory);
         }
         let child = session.stdin(end()).stdout(end()).stderr(end()).spawn().expect("util-linux is installed");
         drop((session, slave));

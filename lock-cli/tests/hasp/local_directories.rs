@@ -1,4 +1,4 @@
-//! Who can use the folder of a local store, and how long it keeps its locks.
+//! Who can use the directory of a local store, and how long it keeps its locks.
 
 use lock_testkit::TempFolder;
 use rustix::fs::{XattrFlags, setxattr};
@@ -25,7 +25,7 @@ const TAKE_TURNS: &str = r#"
     for user in "$bob" "$cat" "$ann"; do $user ./hasp run of-bob -- true; done
 "#;
 
-/// A folder with a `hasp` that every user can run.
+/// A directory with a `hasp` that every user can run.
 struct Machine(TempFolder);
 
 impl Machine {
@@ -52,7 +52,7 @@ fn finding(doctor: &Outcome, check: &str) -> Value {
 }
 
 #[test]
-fn the_group_of_a_folder_shares_locks_with_an_owner_outside_it() {
+fn the_group_of_a_directory_shares_locks_with_an_owner_outside_it() {
     let machine = Machine::new();
     for mode in ["2770", "770"] {
         machine.must(&format!("rm -rf locks; install -d -m {mode} -o $ANN -g $GROUP locks {TAKE_TURNS}"));
@@ -61,10 +61,10 @@ fn the_group_of_a_folder_shares_locks_with_an_owner_outside_it() {
 }
 
 #[test]
-fn the_users_and_groups_in_the_acl_of_a_folder_share_locks() {
+fn the_users_and_groups_in_the_acl_of_a_directory_share_locks() {
     // As after `setfacl -m u:61001:rwx,g:61000:rwx`.
     let entries = [(1, 7, -1), (2, 7, 61_001), (4, 0, -1), (8, 7, 61_000), (16, 7, -1), (32, 0, -1)];
-    let words = entries.into_iter().flat_map(|(tag, rights, id)| [tag | (rights << 16), id]);
+    let words = entries.into_iter().flat_map(|(tag, permissions, id)| [tag | (permissions << 16), id]);
     let acl: Vec<_> = [2].into_iter().chain(words).flat_map(i32::to_le_bytes).collect();
     let machine = Machine::new();
     for kinds in [&["access", "default"][..], &["access"]] {
@@ -79,7 +79,7 @@ fn the_users_and_groups_in_the_acl_of_a_folder_share_locks() {
 }
 
 #[test]
-fn doctor_finds_the_locks_from_before_a_folder_was_shared_and_its_advice_shares_them() {
+fn doctor_finds_the_locks_from_before_a_directory_was_shared_and_its_advice_shares_them() {
     let machine = Machine::new();
     machine.must("./hasp run job -- true; install -d -m 2770 -g $GROUP locks");
     assert_eq!(finding(&machine.must("./hasp doctor --json"), "rights")["level"], "note");
@@ -87,19 +87,19 @@ fn doctor_finds_the_locks_from_before_a_folder_was_shared_and_its_advice_shares_
     // Now only the files are wrong, also for their owner.
     machine.must("chgrp -R $GROUP locks; chmod -R g+rwX locks; chmod 400 locks/*/*/*");
     let doctor = machine.shell("$bob ./hasp doctor --json");
-    let rights = finding(&doctor, "rights");
-    assert!(doctor.code == 1 && rights["level"] == "danger", "{doctor:?}");
+    let permissions = finding(&doctor, "rights");
+    assert!(doctor.code == 1 && permissions["level"] == "danger", "{doctor:?}");
 
-    let advice = rights["fix"].as_str().unwrap().split('`').nth(1).unwrap();
+    let advice = permissions["fix"].as_str().unwrap().split('`').nth(1).unwrap();
     machine.must(&format!("chgrp -R $(id -g) locks/*; (cd locks; {advice}); $bob ./hasp run job -- true"));
     assert_eq!(finding(&machine.must("$bob ./hasp doctor --json"), "rights")["level"], "ok");
 }
 
 #[test]
-fn doctor_finds_a_folder_that_the_system_empties_also_behind_a_link() {
+fn doctor_finds_a_directory_that_the_system_empties_also_behind_a_link() {
     for (parent, meaning) in [("/dev/shm", "a reboot deletes"), ("/var/tmp", "may empty")] {
-        let folder = tempfile::tempdir_in(parent).unwrap();
-        let store = format!("local:/proc/self/root{}", folder.path().display());
+        let directory = tempfile::tempdir_in(parent).unwrap();
+        let store = format!("local:/proc/self/root{}", directory.path().display());
         let found = finding(&run(&store, "doctor --json"), "persistence");
         let says = |text| found["meaning"].as_str().unwrap().contains(text);
         assert!(found["level"] == "note" && (says(meaning) || says("tmpfs")), "{found}");

@@ -1,4 +1,4 @@
-//! The variables that name the system's authorities. The clients read their files without a limit.
+//! Checks the size of the files with the system's CA certificates, because the client libraries read them whole.
 
 use std::env;
 use std::fs::{self, File};
@@ -9,23 +9,23 @@ use std::path::{Path, PathBuf};
 use crate::failure::Failure;
 
 const FILE: &str = "SSL_CERT_FILE";
-const FOLDERS: &str = "SSL_CERT_DIR";
+const DIRECTORIES: &str = "SSL_CERT_DIR";
 
-/// Far more than any bundle has, because the folders may contain other files, too.
+/// Far more than any bundle has, because the directories may contain other files, too.
 const LIMIT: u64 = 64 << 20;
 
 /// Refuses a file that could exhaust the memory. The clients report those that cannot be read.
 pub(super) fn check() -> Result<(), Failure> {
-    let folders = env::var_os(FOLDERS).unwrap_or_default();
-    let entries = env::split_paths(&folders).flat_map(fs::read_dir).flatten().flatten();
-    let in_folders = entries.map(|entry| (FOLDERS, entry.path())).filter(|(_, path)| path.is_file());
-    let mut files = in_folders.chain(env::var_os(FILE).map(|file| (FILE, PathBuf::from(file))));
+    let directories = env::var_os(DIRECTORIES).unwrap_or_default();
+    let entries = env::split_paths(&directories).flat_map(fs::read_dir).flatten().flatten();
+    let in_directories = entries.map(|entry| (DIRECTORIES, entry.path())).filter(|(_, path)| path.is_file());
+    let mut files = in_directories.chain(env::var_os(FILE).map(|file| (FILE, PathBuf::from(file))));
     let Some((variable, path)) = files.find(|(_, path)| size(path).is_ok_and(|size| size > LIMIT)) else {
         return Ok(());
     };
     let (path, limit) = (path.display(), LIMIT >> 20);
     Err(Failure::usage(format!(
-        "cannot take certificates from {path}: it is larger than {limit} MiB; correct {variable}"
+        "cannot read CA certificates from {path}: it is larger than {limit} MiB; correct {variable}"
     )))
 }
 

@@ -13,14 +13,14 @@ use crate::servers::{ZOOKEEPER, quick_etcd};
 /// Longer than any default.
 const DELAY: Duration = Duration::from_millis(2_500);
 
-fn with_default_limit(store: &str, arguments: &str) -> Command {
+fn with_default_timeout(store: &str, arguments: &str) -> Command {
     let mut command = hasp(store, arguments);
     command.env_remove("HASP_REQUEST_LIMIT");
     command
 }
 
 #[test]
-fn each_store_may_answer_as_late_as_the_limit_allows() {
+fn each_store_may_answer_as_late_as_the_timeout_allows() {
     let (redis, postgres) = (RedisServer::start().unwrap(), PostgresServer::start().unwrap());
     let etcd = quick_etcd().start().unwrap();
     thread::scope(|scope| {
@@ -47,7 +47,7 @@ fn each_store_may_answer_as_late_as_the_limit_allows() {
 }
 
 #[test]
-fn a_request_without_an_answer_names_the_limit_and_its_option() {
+fn a_request_without_an_answer_names_the_timeout_and_its_option() {
     let server = RedisServer::start().unwrap();
     for (variable, expected) in [("", "within 1s"), ("1500ms", "within 1.5s")] {
         let mut command = hasp(&server.url(), "hold --ttl 10m --wait 1m");
@@ -64,12 +64,12 @@ fn a_request_without_an_answer_names_the_limit_and_its_option() {
 }
 
 #[test]
-fn the_default_limit_grows_for_a_slow_store_and_the_same_limit_is_kept_if_it_is_set() {
+fn the_default_timeout_grows_for_a_slow_store_and_the_same_timeout_is_kept_if_it_is_set() {
     let server = RedisServer::start().unwrap();
     let proxy = Proxy::start_opaque(server.addr()).unwrap();
     proxy.set_delay(Direction::ToClient, Duration::from_millis(1_500));
     let start =
-        |flags| Running::start(&mut with_default_limit(&server.url_at(proxy.addr()), &format!("status k {flags}")));
+        |flags| Running::start(&mut with_default_timeout(&server.url_at(proxy.addr()), &format!("status k {flags}")));
     let [grown, kept] = ["--connect-limit 1m", "--connect-limit 2s --request-limit 1s"].map(start).map(Running::end);
     assert!(grown.output.contains("free"), "{grown:?}");
     assert_eq!(kept.code, 69, "{kept:?}");
@@ -97,9 +97,9 @@ mod full {
                     let proxy = Proxy::start_opaque(server).unwrap();
                     let store = store.replace("HOST", &proxy.addr().to_string());
                     let mut holder =
-                        Running::start(with_default_limit(&store, "run k -- sh -c").arg("echo runs; sleep 45"));
+                        Running::start(with_default_timeout(&store, "run k -- sh -c").arg("echo runs; sleep 45"));
                     assert_eq!(holder.line(), "runs", "{store}: {}", holder.messages());
-                    let standby = Running::start(&mut with_default_limit(&store, "run k -- sleep 15"));
+                    let standby = Running::start(&mut with_default_timeout(&store, "run k -- sleep 15"));
                     standby.wait_for_message("waiting for `k`");
                     proxy.set_delay(Direction::ToClient, DELAY);
                     for ended in [holder.end(), standby.end()] {

@@ -1,8 +1,9 @@
-//! When a waiter closes its connections, how often it polls then, and when it connects for good again.
+//! When a waiter closes its connections, how often it polls then, and when it stays connected again.
 //!
-//! Behind a job that hangs, cron adds a waiter at each tick, and these would use up the connections of the store. But a
-//! waiter that polls loses each race against one that is connected. So it disconnects only while the lock does not
-//! change hands, and a few waiters stay connected: the first ones of a queue, and those that have missed a turn.
+//! Behind a job that hangs, cron adds a waiter for each run, and these waiters would use up the connections of the
+//! store. But a waiter that polls loses each race against one that is connected. So it disconnects only while the lock
+//! does not change hands, and a few waiters stay connected: the first ones of a queue, and those that have missed a
+//! turn, which means that they saw the lock pass to another client.
 
 use std::time::Duration;
 
@@ -12,35 +13,35 @@ use lock_core::backend::{Inspection, WakeUp};
 use super::outage::LONGEST_OUTAGE;
 
 /// How long a waiter stays connected behind one holder. cron starts a job at most once in this time.
-const LONG: Duration = Duration::from_secs(60);
+const LONG_IDLE: Duration = Duration::from_secs(60);
 
 /// The same for a scheduled run without `--wait`, which may wait for days, and needs no quick hand-over.
-const SHORT: Duration = Duration::from_secs(2);
+const SHORT_IDLE: Duration = Duration::from_secs(2);
 
 /// How many waiters for one key may stay connected, with two connections each.
-const FEW: u64 = 8;
+const MAX_CONNECTED: u64 = 8;
 
 /// How many waiters without `--wait` keep their places in a queue. Several jobs may hang at once, and for days.
-const FRONT: u64 = 2;
+const MAX_QUEUED: u64 = 2;
 
-/// Between two polls, a waiter pauses for at most this fraction of the time that it has waited. So the many old waiters
-/// of a pile cause few logins.
-const PAUSE_FRACTION: u32 = 20;
+/// Between two polls, a waiter pauses for at most the time that it has waited, divided by this number. So even many old
+/// waiters cause few logins.
+const PAUSE_DIVISOR: u32 = 20;
 const SHORTEST_PAUSE: Duration = Duration::from_secs(2);
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 const LONGEST_SCHEDULED_PAUSE: Duration = Duration::from_secs(60);
 
-/// A waiter spends the end of a limited wait connected, so that it does not give up on a lock that is free.
-const LAST_STRETCH: Duration = Duration::from_secs(5);
+/// A waiter stays connected for this long before its timeout, so that it does not give up on a lock that is free.
+const RECONNECT_MARGIN: Duration = Duration::from_secs(5);
 
-/// What a waiter has seen of its lock, and what follows from that.
-pub(super) struct Patience {
+/// Decides whether a waiter stays connected or polls, from what it has seen of its lock.
+pub(super) struct PollPolicy {
     wake_up: WakeUp,
     /// How long the record of a scheduled run lasts.
     keep: Option<Duration>,
     start: Moment,
     /// The value of `--wait`.
-    limit: Option<Duration>,
+    max_wait: Option<Duration>,
     end: Option<Moment>,
     /// The last holder, and when it was first seen.
     holder: Option<(Inspection, Moment)>,
@@ -48,78 +49,79 @@ pub(super) struct Patience {
     stays: bool,
 }
 
-impl Patience {
+impl PollPolicy {
     /// For a wait that begins now. Only a scheduled run has `keep`.
-    pub(super) fn new(wake_up: WakeUp, keep: Option<Duration>, limit: Option<Duration>) -> Self {
+    pub(super) fn new(wake_up: WakeUp, keep: Option<Duration>, max_wait: Option<Duration>) -> Self {
         let start = Moment::now();
-        let end = limit.map(|limit| start.saturating_add(limit));
-        Self { wake_up, keep, start, limit, end, holder: None, has_missed_a_turn: false, stays: false }
+        let end = max_wait.map(|max_wait| start.saturating_add(max_wait));
+        Self { wake_up, keep, start, max_wait, end, holder: None, has_missed_a_turn: false, stays: false }
     }
 
-    /// The wait ends at this moment, if its limit has not ended it before.
+    /// Ends the wait at `end`, unless `--wait` ends it sooner.
     pub(super) fn until(self, end: Option<Moment>) -> Self {
         Self { end: self.end.into_iter().chain(end).min(), ..self }
     }
 
     /// Whether the waiter stays connected, whatever it finds.
-    pub(super) fn stays(&self) -> bool {
+    pub(super) fn stays_connected(&self) -> bool {
         self.stays || self.time_for_polls() < SHORTEST_PAUSE
     }
 
     /// Notes what a connected waiter has found, and returns whether it should disconnect.
-    pub(super) fn disconnects(&mut self, found: &Inspection) -> bool {
+    pub(super) fn should_disconnect(&mut self, found: &Inspection) -> bool {
         if !found.held {
             return false;
         }
-        let held_for = self.note(found);
-        let is_among_few = found.waiters.map(|waiters| waiters <= FEW);
-        let places = if self.limit.is_some() { FEW } else { FRONT };
+        let held_for = self.note_holder(found);
+        let has_few_waiters = found.waiters.map(|waiters| waiters <= MAX_CONNECTED);
+        let places = if self.max_wait.is_some() { MAX_CONNECTED } else { MAX_QUEUED };
         self.stays |= self.wake_up == WakeUp::Queue && found.waiters.is_some_and(|waiters| waiters <= places);
-        self.stays |= self.has_missed_a_turn && is_among_few == Some(true);
-        let is_contested = self.has_missed_a_turn || is_among_few == Some(false);
-        let enough = if self.keep.is_some() && self.limit.is_none() && !is_contested { SHORT } else { LONG };
-        // Only a writer in the queue keeps new readers from joining a group.
-        !self.stays() && found.holders.is_none() && held_for >= enough
+        self.stays |= self.has_missed_a_turn && has_few_waiters == Some(true);
+        let is_contested = self.has_missed_a_turn || has_few_waiters == Some(false);
+        let enough =
+            if self.keep.is_some() && self.max_wait.is_none() && !is_contested { SHORT_IDLE } else { LONG_IDLE };
+        // A writer behind a group stays connected, because only its place in the queue keeps new readers out.
+        !self.stays_connected() && found.holders.is_none() && held_for >= enough
     }
 
     /// Notes what a poll has found, and returns whether the waiter should keep that connection and try to acquire.
-    pub(super) fn returns(&mut self, found: &Inspection) -> bool {
+    pub(super) fn should_reconnect(&mut self, found: &Inspection) -> bool {
         if !found.held {
             return true;
         }
-        let held_for = self.note(found);
+        let held_for = self.note_holder(found);
         match found.waiters {
-            Some(waiters) => self.has_missed_a_turn && waiters < FEW,
-            None => self.has_missed_a_turn && held_for < LONG && self.wake_up != WakeUp::Poll,
+            Some(waiters) => self.has_missed_a_turn && waiters < MAX_CONNECTED,
+            None => self.has_missed_a_turn && held_for < LONG_IDLE && self.wake_up != WakeUp::Poll,
         }
     }
 
     /// The time until the next poll. It is random, because cron starts all waiters in the same second.
     pub(super) fn pause(&self) -> Duration {
-        // The record of another machine must not come and go between two polls.
+        // Another machine's record must not be written and expire between two polls.
         let longest = self.keep.map_or(LONGEST_PAUSE, |keep| LONGEST_SCHEDULED_PAUSE.min(keep / 4));
         let waited = Moment::now().saturating_duration_since(self.start);
-        let pause = (waited / PAUSE_FRACTION).max(SHORTEST_PAUSE).min(longest);
+        let pause = (waited / PAUSE_DIVISOR).max(SHORTEST_PAUSE).min(longest);
         pause.mul_f64(1.0 - fastrand::f64() / 2.0).min(self.time_for_polls())
     }
 
-    /// For how long polls may fail. A waiter with `--wait` outlasts any error that is temporary, but a scheduled run
-    /// gives up before it could overlook a record.
+    /// For how long polls may fail. A waiter with `--wait` retries temporary errors until its timeout. But a scheduled
+    /// run gives up before another machine's record could expire unseen.
     pub(super) fn longest_outage(&self, is_temporary: bool) -> Duration {
-        let longest = if self.limit.is_some() && is_temporary { Duration::MAX } else { LONGEST_OUTAGE };
+        let longest = if self.max_wait.is_some() && is_temporary { Duration::MAX } else { LONGEST_OUTAGE };
         self.keep.map_or(longest, |keep| longest.min(keep / 3))
     }
 
     fn time_for_polls(&self) -> Duration {
         match self.keep {
             // A slow login could miss such a short record.
-            Some(keep) if keep < LONG => Duration::ZERO,
-            _ => self.end.map_or(Duration::MAX, |end| end.remaining().saturating_sub(LAST_STRETCH)),
+            Some(keep) if keep < LONG_IDLE => Duration::ZERO,
+            _ => self.end.map_or(Duration::MAX, |end| end.remaining().saturating_sub(RECONNECT_MARGIN)),
         }
     }
 
-    /// Returns for how long this waiter has seen that holder.
-    fn note(&mut self, found: &Inspection) -> Duration {
+    /// Notes the holder in `found`, and returns the time since this waiter first saw it.
+    fn note_holder(&mut self, found: &Inspection) -> Duration {
         self.has_missed_a_turn |= self.holder.take_if(|(last, _)| !found.has_grant_of(last)).is_some();
         let (_, since) = self.holder.get_or_insert_with(|| (found.clone(), Moment::now()));
         Moment::now().saturating_duration_since(*since)
@@ -141,9 +143,9 @@ mod tests {
     }
 
     /// After how many seconds the waiter disconnects, if it does within ten minutes.
-    async fn disconnects_after(patience: &mut Patience, found: impl Fn(u64) -> Inspection + Send) -> Option<u64> {
+    async fn disconnects_after(policy: &mut PollPolicy, found: impl Fn(u64) -> Inspection + Send) -> Option<u64> {
         for second in 0..600 {
-            if patience.disconnects(&found(second)) {
+            if policy.should_disconnect(&found(second)) {
                 return Some(second);
             }
             advance(Duration::from_secs(1)).await;
@@ -153,7 +155,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn behind_one_holder_only_the_first_waiters_of_a_queue_stay_connected() {
-        for (wake_up, keep, limit, waiters, expected) in [
+        for (wake_up, keep, max_wait, waiters, expected) in [
             (WakeUp::Queue, Some(DAY), None, Some(2), None),
             (WakeUp::Queue, Some(DAY), None, Some(3), Some(2)),
             (WakeUp::Queue, Some(DAY), None, Some(9), Some(60)),
@@ -164,16 +166,16 @@ mod tests {
             (WakeUp::Push, Some(DAY), Some(DAY), Some(1), Some(60)),
             (WakeUp::Push, None, None, Some(1), Some(60)),
         ] {
-            let after = disconnects_after(&mut Patience::new(wake_up, keep, limit), |_| held(1, waiters)).await;
-            assert_eq!(after, expected, "{wake_up:?}, {keep:?}, {limit:?}, {waiters:?}");
+            let after = disconnects_after(&mut PollPolicy::new(wake_up, keep, max_wait), |_| held(1, waiters)).await;
+            assert_eq!(after, expected, "{wake_up:?}, {keep:?}, {max_wait:?}, {waiters:?}");
         }
-        let mut first = Patience::new(WakeUp::Queue, None, None);
+        let mut first = PollPolicy::new(WakeUp::Queue, None, None);
         assert_eq!(disconnects_after(&mut first, |second| held(1, Some(second))).await, None);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_waiter_stays_in_a_queue_that_moves_and_behind_readers() {
-        let scheduled = || Patience::new(WakeUp::Queue, Some(DAY), None);
+        let scheduled = || PollPolicy::new(WakeUp::Queue, Some(DAY), None);
         assert_eq!(disconnects_after(&mut scheduled(), |second| held(second / 50, Some(20))).await, None);
         let mut readers = held(1, Some(3));
         readers.holders = Some(3);
@@ -182,29 +184,30 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn after_a_missed_turn_a_few_waiters_return_and_stay() {
-        let mut patience = Patience::new(WakeUp::Queue, Some(DAY), None);
-        disconnects_after(&mut patience, |_| held(1, Some(3))).await.unwrap();
+        let mut policy = PollPolicy::new(WakeUp::Queue, Some(DAY), None);
+        disconnects_after(&mut policy, |_| held(1, Some(3))).await.unwrap();
         let polls = [held(1, Some(0)), Inspection::default(), held(2, Some(8)), held(2, Some(7))];
-        assert_eq!(polls.map(|found| patience.returns(&found)), [false, true, false, true]);
-        assert_eq!(disconnects_after(&mut patience, |_| held(2, Some(8))).await, None);
+        assert_eq!(polls.map(|found| policy.should_reconnect(&found)), [false, true, false, true]);
+        assert_eq!(disconnects_after(&mut policy, |_| held(2, Some(8))).await, None);
     }
 
     #[tokio::test(start_paused = true)]
     async fn where_waiters_are_not_counted_they_return_for_a_minute() {
-        let mut patience = Patience::new(WakeUp::Push, Some(DAY), None);
-        disconnects_after(&mut patience, |_| held(1, None)).await.unwrap();
-        assert!(!patience.returns(&held(1, None)) && patience.returns(&held(2, None)));
-        assert_eq!(disconnects_after(&mut patience, |_| held(2, None)).await, Some(60));
-        assert!(!patience.returns(&held(2, None)));
+        let mut policy = PollPolicy::new(WakeUp::Push, Some(DAY), None);
+        disconnects_after(&mut policy, |_| held(1, None)).await.unwrap();
+        assert!(!policy.should_reconnect(&held(1, None)) && policy.should_reconnect(&held(2, None)));
+        assert_eq!(disconnects_after(&mut policy, |_| held(2, None)).await, Some(60));
+        assert!(!policy.should_reconnect(&held(2, None)));
     }
 
     #[test]
     fn failed_polls_end_the_wait_before_a_record_could_come_and_go() {
-        let longest = |keep, limit, is_temporary| Patience::new(WakeUp::Push, keep, limit).longest_outage(is_temporary);
+        let longest =
+            |keep, max_wait, is_temporary| PollPolicy::new(WakeUp::Push, keep, max_wait).longest_outage(is_temporary);
         assert_eq!([longest(Some(DAY), None, true), longest(None, Some(DAY), false)], [LONGEST_OUTAGE; 2]);
         assert!(longest(None, Some(DAY), true) >= DAY);
         // A pause comes before the first failure, and another after the last one.
-        assert!(longest(Some(LONG), Some(DAY), true) + LONG / 4 * 2 < LONG);
+        assert!(longest(Some(LONG_IDLE), Some(DAY), true) + LONG_IDLE / 4 * 2 < LONG_IDLE);
     }
 
     #[tokio::test(start_paused = true)]
@@ -220,10 +223,10 @@ mod tests {
             (Some(DAY), DAY, secs(5), 0),
             (Some(secs(59)), DAY, DAY, 0),
         ] {
-            let patience = Patience::new(WakeUp::Queue, keep, Some(waited + left));
+            let policy = PollPolicy::new(WakeUp::Queue, keep, Some(waited + left));
             advance(waited).await;
-            assert!((secs(longest) / 2..=secs(longest)).contains(&patience.pause()), "{keep:?}, {waited:?}, {left:?}");
-            assert_eq!(patience.stays(), longest == 0);
+            assert!((secs(longest) / 2..=secs(longest)).contains(&policy.pause()), "{keep:?}, {waited:?}, {left:?}");
+            assert_eq!(policy.stays_connected(), longest == 0);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Makes messages harmless, whichever code has written them and whatever they quote.
+//! Removes passwords and control characters from all messages, including those of libraries.
 
 use std::env;
 use std::fmt::Write as _;
@@ -6,15 +6,15 @@ use std::io::{self, Write};
 
 use lock_any::input;
 
-/// Writes lines without the passwords in the arguments, and with escapes for what a terminal would obey or not show.
+/// Writes lines without the passwords in the arguments, and with escapes for what a terminal would interpret or hide.
 ///
 /// Each call of `write` must contain one whole line. The escapes are those of JSON, so a line of JSON stays valid.
-pub(super) struct Harmless<W> {
+pub(super) struct Sanitiser<W> {
     output: W,
     passwords: Vec<(String, String)>,
 }
 
-impl<W> Harmless<W> {
+impl<W> Sanitiser<W> {
     pub(super) fn new(output: W) -> Self {
         let arguments: Vec<_> = env::args_os().map(|argument| argument.to_string_lossy().into_owned()).collect();
         let in_json = arguments.iter().map(|argument| {
@@ -26,21 +26,21 @@ impl<W> Harmless<W> {
     }
 }
 
-impl<W: Write> Write for Harmless<W> {
+impl<W: Write> Write for Sanitiser<W> {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let text = String::from_utf8_lossy(line.strip_suffix(b"\n").unwrap_or(line));
-        let mut harmless = String::new();
+        let mut sanitised = String::new();
         for char in masked(&text, &self.passwords).chars() {
             match char {
-                '\n' | '\r' | '\t' => harmless.extend(char.escape_default()),
+                '\n' | '\r' | '\t' => sanitised.extend(char.escape_default()),
                 _ if char != ' ' && input::is_invisible(char) => {
-                    let _ = write!(harmless, "\\u{:04x}", u32::from(char));
+                    let _ = write!(sanitised, "\\u{:04x}", u32::from(char));
                 }
-                _ => harmless.push(char),
+                _ => sanitised.push(char),
             }
         }
-        harmless.push('\n');
-        self.output.write_all(harmless.as_bytes()).map(|()| line.len())
+        sanitised.push('\n');
+        self.output.write_all(sanitised.as_bytes()).map(|()| line.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -59,7 +59,7 @@ pub(crate) fn passwords_in(text: &str) -> Vec<(String, String)> {
     let lower = text.to_ascii_lowercase();
     for name in ["password=", "pass="] {
         for (at, _) in lower.match_indices(name) {
-            // To the end, because the password may contain what separates the parameters.
+            // Masks the whole rest of the text, because the password may contain a separator.
             found.push((text[at..].to_owned(), format!("{name}***")));
         }
     }

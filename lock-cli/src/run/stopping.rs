@@ -12,18 +12,18 @@ use crate::failure::for_users;
 /// How long before the deadline the command is killed. For a short lease it is a twentieth of the ttl.
 const KILL_MARGIN: Duration = Duration::from_millis(500);
 
-/// How long the command has to end if another client may already hold the lock.
+/// The longest time from SIGTERM to SIGKILL if another client may already hold the lock.
 const GRACE_AFTER_LOSS: Duration = Duration::from_secs(1);
 
 /// How much time the command gets to end.
-pub(super) struct Limits {
+pub(super) struct StopTimes {
     /// From SIGTERM to SIGKILL.
     pub(super) grace: Duration,
     /// From SIGKILL to the deadline.
     margin: Duration,
 }
 
-impl Limits {
+impl StopTimes {
     /// `ttl` is what the store has granted, which may be less than `--ttl`.
     pub(super) fn new(ttl: Duration, grace: Duration) -> Self {
         let margin = KILL_MARGIN.min(ttl / 20);
@@ -39,7 +39,7 @@ impl Limits {
                     _ = held.expires_within(self.margin) => {}
                 }
             }
-            // Another client may hold the lock by now.
+            // Kill at once, because another client may hold the lock by now.
             Some(LossReason::Expired) => {}
             Some(_) => sleep(self.grace.min(GRACE_AFTER_LOSS)).await,
         }
