@@ -13,7 +13,7 @@ fi
 export HASP_CALLER_FOLDER=$PWD
 cd "$(dirname "${BASH_SOURCE[0]}")"
 
-# The folder in which cargo builds.
+# The directory in which cargo builds.
 readonly TARGET=${CARGO_TARGET_DIR:-target}
 
 source scripts/api.sh

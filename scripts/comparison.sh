@@ -18,7 +18,7 @@ lock_bench() {
         exec "$TARGET/debug/lock-bench" "$@"
     fi
     build_lock_bench >&2
-    # A sync costs nothing in memory, so the servers that are measured need a folder on a disk.
+    # A sync costs nothing in memory, so the servers that are measured need a directory on a disk.
     if ! is_set TMPDIR && [ "$(stat --file-system --format %T /tmp)" = tmpfs ] && [ -w /var/tmp ]; then
         export TMPDIR=/var/tmp
     fi

@@ -82,16 +82,16 @@ features_bring_nothing_else() {
 # Fails if the code of a crate never names one of its dependencies, or if no crate has a dependency of the workspace. A
 # dependency that only enables a feature is named with `use NAME as _;`.
 unused_dependencies() {
-    local dependencies folder name code unused=0
+    local dependencies directory name code unused=0
     # A crate depends on itself to enable its features in its tests.
     dependencies=$(cargo metadata --no-deps --format-version 1 | jq --raw-output '.workspace_root as $root
-        | .packages[] | .name as $crate | (.manifest_path | ltrimstr($root + "/") | rtrimstr("/Cargo.toml")) as $folder
-        | .dependencies[] | select(.name != $crate) | "\($folder) \(.rename // .name)"') || return 1
-    while read -r folder name; do
+        | .packages[] | .name as $crate | (.manifest_path | ltrimstr($root + "/") | rtrimstr("/Cargo.toml")) as $directory
+        | .dependencies[] | select(.name != $crate) | "\($directory) \(.rename // .name)"') || return 1
+    while read -r directory name; do
         # The code of the guide is in its pages.
-        if [ "$folder" = docs ]; then code=(--include='*.rs' --include='*.md'); else code=(--include='*.rs'); fi
-        grep --recursive --quiet --extended-regexp "${code[@]}" "\b${name//-/_}(::|!| as _)" "$folder" && continue
-        echo "$folder/Cargo.toml: nothing uses $name; remove it"
+        if [ "$directory" = docs ]; then code=(--include='*.rs' --include='*.md'); else code=(--include='*.rs'); fi
+        grep --recursive --quiet --extended-regexp "${code[@]}" "\b${name//-/_}(::|!| as _)" "$directory" && continue
+        echo "$directory/Cargo.toml: nothing uses $name; remove it"
         unused=1
     done <<<"$dependencies"
     while read -r name; do

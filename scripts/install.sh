@@ -46,7 +46,8 @@ apt_install() {
     log=$(mktemp)
     policy=/usr/sbin/policy-rc.d
     kept=$policy.kept-by-hasp
-    # Debian's package also creates a database, unless this folder has a file that says otherwise (pg_createcluster(1)).
+    # Debian's package also creates a database, unless this directory has a file that says otherwise
+    # (pg_createcluster(1)).
     clusters=/etc/postgresql-common/createcluster.d
     # shellcheck disable=SC2317,SC2329 # the trap calls it
     restore() {

@@ -20,7 +20,7 @@ check_python() {
         "$python" -m mypy --strict --cache-dir "$HASP_INTEROP/mypy" examples/*.py
 }
 
-# The folders of testing/interop/drivers that pin a client of a store.
+# The directories of testing/interop/drivers that pin a client of a store.
 libraries_of() {
     case $1 in
         redis) echo redisson redis-py redsync ;;
@@ -29,7 +29,7 @@ libraries_of() {
     esac
 }
 
-# Downloads the foreign clients of the stores in the list $1, and exports their folder as HASP_INTEROP.
+# Downloads the foreign clients of the stores in the list $1, and exports their directory as HASP_INTEROP.
 fetch_libraries() {
     local found store client missing=()
     found=$(go version)

@@ -14,7 +14,7 @@ has_kube_apiserver() {
     [ -x "$installed" ] && export HASP_KUBE_APISERVER=$installed
 }
 
-# Installs the API server into cargo's folder if it is missing, or fails. Its programs need no other package.
+# Installs the API server into cargo's directory if it is missing, or fails. Its programs need no other package.
 setup_kubernetes() {
     ! has_kube_apiserver || return 0
     has micromamba || fail "this machine lacks kube-apiserver; put it and kube-scheduler on PATH, set" \
@@ -23,7 +23,7 @@ setup_kubernetes() {
     has_kube_apiserver || fail "the package kubernetes-server has no kube-apiserver"
 }
 
-# Installs the version $1 into the folder $2.
+# Installs the version $1 into the directory $2.
 install_kubernetes() {
     step "install Kubernetes $1" micromamba create --yes --no-deps --override-channels --prefix "$2" \
         --channel conda-forge "kubernetes-server=$1"
@@ -38,7 +38,7 @@ features_without_kubernetes() {
 # Tests lock-kubernetes, and what other crates have in a module `on_kubernetes`. All crates stay selected that can be,
 # so that this shares the build of `./x check`.
 test_kubernetes() {
-    local all=(--workspace --all-features) own programs folder name program waiting=() alone=() version old_versions=
+    local all=(--workspace --all-features) own programs directory name program waiting=() alone=() version old_versions=
     if has micromamba; then old_versions="$OLD_KUBERNETES${HASP_FULL:+ $OLDEST_KUBERNETES}"; fi
     mapfile -t own < <(cargo metadata --no-deps --format-version 1 | jq --raw-output '.packages[]
         | select(.name != "lock-kubernetes" and any(.targets[]; .kind == ["lib"])) | "--exclude=\(.name)"')
@@ -46,11 +46,11 @@ test_kubernetes() {
     programs+=$(build_programs_of "${all[@]}" "${own[@]}" --lib --test=conformance --test=kubernetes)
     cargo build --quiet "${all[@]}" --example lead_an_operator
 
-    while read -r folder && read -r _ && read -r name && read -r program; do
-        case ${folder##*/}/$name in
-            lock-kubernetes/*) waiting+=("lock-kubernetes $name" "$folder" "$program" "") ;;
-            lock-lab/faults | lock-lab/sweep) alone+=("lock-lab $name" "$folder" "$program" on_kubernetes::) ;;
-            *) waiting+=("${folder##*/} $name" "$folder" "$program" on_kubernetes::) ;;
+    while read -r directory && read -r _ && read -r name && read -r program; do
+        case ${directory##*/}/$name in
+            lock-kubernetes/*) waiting+=("lock-kubernetes $name" "$directory" "$program" "") ;;
+            lock-lab/faults | lock-lab/sweep) alone+=("lock-lab $name" "$directory" "$program" on_kubernetes::) ;;
+            *) waiting+=("${directory##*/} $name" "$directory" "$program" on_kubernetes::) ;;
         esac
     done <<<"$programs"
     begin_programs $(((${#waiting[@]} + ${#alone[@]}) / 4 + 2 + $(wc -w <<<"$old_versions")))
@@ -63,11 +63,11 @@ test_kubernetes() {
 
 # Tests lock-kubernetes on the version $1. The other arguments are for cargo.
 test_old_kubernetes() {
-    local folder tests=(--test=kubernetes -- expiry:: other_writers::)
-    folder=$(realpath --canonicalize-missing "$TARGET/kubernetes-$1")
-    [ -x "$folder/bin/kube-apiserver" ] || install_kubernetes "$1" "$folder"
+    local directory tests=(--test=kubernetes -- expiry:: other_writers::)
+    directory=$(realpath --canonicalize-missing "$TARGET/kubernetes-$1")
+    [ -x "$directory/bin/kube-apiserver" ] || install_kubernetes "$1" "$directory"
     # The test of throttling sets its limit through an API of 1.29.
     [ -z "${HASP_FULL:-}" ] || tests=(--test=conformance --test=kubernetes -- --skip=a_throttled_request)
-    HASP_KUBE_APISERVER=$folder/bin/kube-apiserver RUST_TEST_THREADS=$(waiting_threads) \
+    HASP_KUBE_APISERVER=$directory/bin/kube-apiserver RUST_TEST_THREADS=$(waiting_threads) \
         run_program "lock-kubernetes on $1" . cargo test "${@:2}" "${tests[@]}"
 }

@@ -31,16 +31,16 @@ has_targets() {
 }
 
 use_conda_rust() {
-    local folder platform wanted=("rust=$CONDA_RUST")
-    folder=$(realpath --canonicalize-missing "$TARGET/platforms/rust")
-    if ! has_targets "$folder/bin/rustc"; then
+    local directory platform wanted=("rust=$CONDA_RUST")
+    directory=$(realpath --canonicalize-missing "$TARGET/platforms/rust")
+    if ! has_targets "$directory/bin/rustc"; then
         has micromamba || fail "the compiler lacks a target; install micromamba, or run: rustup target add" \
             "${PLATFORMS[*]}"
         for platform in "${PLATFORMS[@]}"; do wanted+=("rust-std-$platform=$CONDA_RUST"); done
         step "install Rust $CONDA_RUST" \
-            micromamba create --yes --prefix "$folder" --override-channels --channel conda-forge "${wanted[@]}"
+            micromamba create --yes --prefix "$directory" --override-channels --channel conda-forge "${wanted[@]}"
     fi
-    PATH=$folder/bin:$PATH
+    PATH=$directory/bin:$PATH
 }
 
 # Runs `cargo check` for the platform $1, and fails on a warning.

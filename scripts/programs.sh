@@ -1,7 +1,7 @@
 # shellcheck shell=bash
-# Builds and runs test programs, shows their progress, and adds up their results in the folder $LOGS.
+# Builds and runs test programs, shows their progress, and adds up their results in the directory $LOGS.
 
-# Builds tests with these options of cargo. Prints four lines for each program: its folder, kind, name and file.
+# Builds tests with these options of cargo. Prints four lines for each program: its directory, kind, name and file.
 build_programs_of() {
     local programs
     programs=$(cargo test "$@" --no-run --message-format=json-render-diagnostics |
@@ -17,27 +17,27 @@ build_programs_of() {
 # Tests the crates and features in the list of options $1, with the targets in the list $2. A test that fills the cores
 # would starve one with a short lease, so the tests run in groups by what they need.
 run_programs() {
-    local crates targets programs crate folder kind name program computing=() waiting=() suites=() alone=()
+    local crates targets programs crate directory kind name program computing=() waiting=() suites=() alone=()
     read -ra crates <<<"$1"
     read -ra targets <<<"$2"
     programs=$(build_programs_of "${crates[@]}" "${targets[@]}")
 
-    while read -r folder && read -r kind && read -r name && read -r program; do
-        crate=${folder##*/}
+    while read -r directory && read -r kind && read -r name && read -r program; do
+        crate=${directory##*/}
         if [ "$kind" != test ]; then
-            computing+=("$crate unit tests" "$folder" "$program" "")
+            computing+=("$crate unit tests" "$directory" "$program" "")
         elif is_among "$crate" benches lock-lab; then
-            alone+=("$crate $name" "$folder" "$program" "")
+            alone+=("$crate $name" "$directory" "$program" "")
         elif [ "$crate $name" = "lock-postgres conformance" ]; then
             # One process starts all its sessions in turn. Among many busy threads it would fall far behind.
-            alone+=("$crate $name" "$folder" "$program" "")
+            alone+=("$crate $name" "$directory" "$program" "")
         elif [ "$name" = conformance ]; then
             # Each plays many trials at once.
-            suites+=("$crate $name" "$folder" "$program" "")
+            suites+=("$crate $name" "$directory" "$program" "")
         else
-            waiting+=("$crate $name" "$folder" "$program" --skip=scale::)
+            waiting+=("$crate $name" "$directory" "$program" --skip=scale::)
             if [[ $(timeout 60 "$program" --list scale:: </dev/null) == *": test"* ]]; then
-                computing+=("$crate $name scale::" "$folder" "$program" scale::)
+                computing+=("$crate $name scale::" "$directory" "$program" scale::)
             fi
         fi
     done <<<"$programs"
@@ -63,7 +63,7 @@ begin_programs() {
 # Tests that mostly wait for their servers need more threads than there are cores. But each of them may start servers.
 waiting_threads() { echo "${RUST_TEST_THREADS:-8}"; }
 
-# Runs $1 programs at a time. Each has four arguments: its name, its folder, its file and a filter.
+# Runs $1 programs at a time. Each has four arguments: its name, its directory, its file and a filter.
 run_group() {
     [ $# -gt 1 ] || return 0
     export -f run_program record_failure
@@ -74,12 +74,12 @@ run_group() {
         run_program "$1" "$2" "$3" ${4:+"$4"} "${@:5}"' run_program
 }
 
-# Runs a command with the name $1 in the folder $2. Prints only when it ends, so that two of them do not mix.
+# Runs a command with the name $1 in the directory $2. Prints only when it ends, so that two of them do not mix.
 run_program() {
     local started=$SECONDS limit=${HASP_PROGRAM_SECONDS:-1200} log status=0 result=ok output=""
     log=$(mktemp -p "$LOGS" --suffix=.log)
     (cd "$2" && exec timeout --foreground --kill-after=10 "$limit" "${@:3}") >"$log" 2>&1 </dev/null || status=$?
-    [ $status != 124 ] || printf '\nx: stopped at the time limit of %s s (HASP_PROGRAM_SECONDS)\n' "$limit" >>"$log"
+    [ $status != 124 ] || printf '\nx: stopped at the timeout of %s s (HASP_PROGRAM_SECONDS)\n' "$limit" >>"$log"
     [ $status = 0 ] || { result=FAILED && record_failure "$1" "$log"; }
     if [ $status != 0 ] || [ -n "${CI:-}" ]; then output=$(<"$log")$'\n'; fi
     echo >>"$LOGS/ended"

@@ -1,8 +1,8 @@
 //! How do I hold a lock while I work?
 //!
-//! Create one `Locks` for the program and get locks from it by name. `run` waits until the lock is free, runs your work,
-//! and releases the lock. Meanwhile the lease is renewed, so the work may take longer than the lease. If the lock is
-//! lost, `run` cancels the work and returns an error.
+//! Create one `Locks` for the program and get locks from it by name. `run` waits until the lock is free, runs your
+//! work, and releases the lock. Meanwhile the lease is renewed, so the work may take longer than the lease. If the lock
+//! is lost, `run` cancels the work and returns an error.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};

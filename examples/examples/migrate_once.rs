@@ -1,8 +1,8 @@
 //! How do several instances of a service migrate their database only once?
 //!
 //! Each instance does this when it starts. The first one gets the lock and migrates, and the others find nothing left
-//! to do. Each step is a fenced transaction, together with the record of the step. So an instance that has lost the lock
-//! cannot repeat a step, and after a crash the next instance continues where the last one has stopped.
+//! to do. Each step is a fenced transaction, together with the record of the step. So an instance that has lost the
+//! lock cannot repeat a step, and after a crash the next instance continues where the last one has stopped.
 
 use lock_core::Locks;
 use lock_postgres::{FenceTransaction, Lease, LeaseOptions};

@@ -34,7 +34,7 @@ const INSPECT: &str = "SELECT claim, token, expires - now FROM locks, clock WHER
 const LIST: &str = "SELECT key FROM locks, clock WHERE instr(key, ?1) = 1 AND expires >= now";
 
 const NAME: &str = "sqlite";
-const REQUEST_LIMIT: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const GUARANTEES: Guarantees = Guarantees {
     exclusion: Exclusion::WhileLeaseHolds,
     fencing: Fencing::ServerClock,
@@ -51,7 +51,7 @@ const GUARANTEES: Guarantees = Guarantees {
     outlives_client: true,
     min_ttl: Duration::from_millis(100),
     ttl_step: Duration::from_millis(1),
-    request_limit: REQUEST_LIMIT,
+    request_limit: REQUEST_TIMEOUT,
 };
 
 #[derive(Debug)]
@@ -74,7 +74,7 @@ impl Sqlite {
         let (file, sent_at) = (Arc::clone(&self.0), Moment::now());
         let answer = tokio::task::spawn_blocking(move || {
             let file = file.lock().expect("no request panics");
-            file.busy_timeout(sent_at.saturating_add(REQUEST_LIMIT).remaining())?; // the wait for the mutex counts
+            file.busy_timeout(sent_at.saturating_add(REQUEST_TIMEOUT).remaining())?; // the wait for the mutex counts
             request(&file, sent_at)
         });
         let ended = |_| Error::new(ErrorKind::Unavailable, Effect::Unknown, NAME, operation, "the runtime has ended");
@@ -189,8 +189,8 @@ fn explain(operation: &'static str, error: rusqlite::Error) -> Error {
 }
 
 fn main() -> std::io::Result<()> {
-    let folder = TempFolder::new("hasp-own-backend-")?;
-    let conclusion = suite::run([suite::on_servers(NAME, folder.path().join("locks.db"), Sqlite::open)]);
+    let directory = TempFolder::new("hasp-own-backend-")?;
+    let conclusion = suite::run([suite::on_servers(NAME, directory.path().join("locks.db"), Sqlite::open)]);
     assert!(!conclusion.has_failed(), "the backend breaks its contract");
     Ok(())
 }

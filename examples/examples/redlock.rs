@@ -1,7 +1,8 @@
 //! What if a Redis server fails while I hold a lock?
 //!
 //! With one server, the lock is gone. `Redlock` keeps it on several independent servers, and a majority decides. Of
-//! five servers, two may fail. If three fail, nobody can acquire a lock, and a holder keeps its lock until its deadline.
+//! five servers, two may fail. If three fail, nobody can acquire a lock, and a holder keeps its lock until its
+//! deadline.
 
 use std::time::Duration;
 

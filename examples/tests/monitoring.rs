@@ -24,13 +24,13 @@ use serde_json::Value;
 struct Prometheus {
     address: WrongAddress,
     _process: Process,
-    _folder: TempFolder,
+    _directory: TempFolder,
 }
 
 impl Prometheus {
     /// Starts a server that reads `target` once a second.
     fn start(target: SocketAddr) -> Self {
-        let folder = TempFolder::new("prometheus").unwrap();
+        let directory = TempFolder::new("prometheus").unwrap();
         let alerts = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/monitoring/alerts.yml");
         let configuration = format!(
             "global: {{ scrape_interval: 1s, scrape_timeout: 1s, evaluation_interval: 200ms }}\n\
@@ -38,17 +38,17 @@ impl Prometheus {
              scrape_configs: [{{ job_name: service, static_configs: [{{ targets: [{target:?}] }}] }}]\n",
             target = target.to_string(),
         );
-        let file = folder.path().join("prometheus.yml");
+        let file = directory.path().join("prometheus.yml");
         fs::write(&file, configuration).unwrap();
         // Prometheus does not report a port that the system has chosen. This one is free, and reserved.
         let address = WrongAddress::closed().unwrap();
         let mut command = Process::command("prometheus");
         command
             .arg(format!("--config.file={}", file.display()))
-            .arg(format!("--storage.tsdb.path={}", folder.path().join("data").display()))
+            .arg(format!("--storage.tsdb.path={}", directory.path().join("data").display()))
             .arg(format!("--web.listen-address={address}"))
-            .stderr(Stdio::from(fs::File::create(folder.path().join("log")).unwrap()));
-        Self { address, _process: Process::spawn(command).unwrap(), _folder: folder }
+            .stderr(Stdio::from(fs::File::create(directory.path().join("log")).unwrap()));
+        Self { address, _process: Process::spawn(command).unwrap(), _directory: directory }
     }
 
     /// Returns the data of an answer; `None` until the server answers.
@@ -86,8 +86,8 @@ async fn prometheus_runs_every_query_and_reports_a_lost_lock() {
     eventually("the alert fires", async || prometheus.alerts().await.iter().any(is_lost)).await;
     for alert in prometheus.alerts().await {
         assert_eq!(alert["health"], "ok", "{alert}");
-        // Without the limit at its end, the query finds something even if nothing is wrong.
-        let (query, _limit) = alert["query"].as_str().unwrap().rsplit_once([' ']).unwrap();
+        // Without the threshold at its end, the query finds something even if nothing is wrong.
+        let (query, _threshold) = alert["query"].as_str().unwrap().rsplit_once([' ']).unwrap();
         let query = query.trim_end_matches([' ', '<', '>']);
         eventually(query, async || prometheus.count(query).await > 0).await;
     }

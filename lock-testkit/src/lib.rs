@@ -16,7 +16,7 @@
 //! | [`fault::WrongAddress`] | an address without a store: a closed port, a silent server, or an HTTP or TLS server |
 //! | [`history::History`] | records what happens, and finds overlapping holders, lost updates and decreasing tokens |
 //! | [`Process`] | a child process that a test can pause or kill, and that never outlives the test |
-//! | [`TempFolder`] | a folder that is removed when its owner ends, even if the owner is killed |
+//! | [`TempFolder`] | a directory that is removed when its owner ends, even if the owner is killed |
 //! | [`simulation`] | random scenarios with bad clocks and networks, run over thousands of seeds without waiting |
 //! | [`support`] | helpers for most tests of a lock: make a claim, acquire a lock, wait for a condition |
 //! | [`suite`] | one trial for each rule of the `Backend` contract, run against a backend on its real store |
@@ -110,7 +110,6 @@ pub use self::immediate::Immediate;
 #[cfg(feature = "tls")]
 pub use self::server::certificates::Certificates;
 pub use self::server::etcd::{EtcdCluster, EtcdClusterBuilder, EtcdMember, EtcdSnapshot};
-pub use self::server::folder::TempFolder;
 #[cfg(feature = "tls")]
 pub use self::server::kubernetes::{ApiServer, KubernetesCluster, KubernetesClusterBuilder};
 pub use self::server::postgres::{PgBouncer, PgBouncerBuilder, PostgresServer, PostgresServerBuilder};
@@ -119,4 +118,5 @@ pub use self::server::redis::{
     Monitor, Monitored, RedisCluster, RedisClusterBuilder, RedisNodes, RedisSentinel, RedisSentinelBuilder,
     RedisServer, RedisServerBuilder,
 };
+pub use self::server::temp_folder::TempFolder;
 pub use self::server::zookeeper::{ZooKeeperEnsemble, ZooKeeperEnsembleBuilder};

@@ -1,10 +1,9 @@
-//! Private servers, and the processes and folders that they use.
+//! Private servers, and the processes and directories that they use.
 
 mod act;
 #[cfg(feature = "tls")]
 pub(crate) mod certificates;
 pub(crate) mod etcd;
-pub(crate) mod folder;
 #[cfg(feature = "tls")]
 pub(crate) mod kubernetes;
 pub(crate) mod postgres;
@@ -12,5 +11,6 @@ pub(crate) mod process;
 mod program;
 pub(crate) mod redis;
 mod start;
+pub(crate) mod temp_folder;
 mod url;
 pub(crate) mod zookeeper;

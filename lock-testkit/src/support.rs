@@ -36,7 +36,7 @@ use tokio::task::JoinHandle;
 pub const TEST_LIMIT: Duration = Duration::from_secs(60);
 
 /// The shortest pause between two checks of a condition.
-const TICK: Duration = Duration::from_millis(3);
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(3);
 
 /// A claim of a new owner for a fixed lease.
 ///
@@ -79,8 +79,8 @@ pub async fn acquire(backend: &dyn Backend, claim: &Claim) -> Grant {
     granted.unwrap_or_else(|| panic!("another owner holds `{}`", claim.key))
 }
 
-/// As [`acquire`], but it retries after [`Unavailable`](ErrorKind::Unavailable), as the driver does. For tests with a short
-/// request limit, which a request may exceed on a busy machine.
+/// As [`acquire`], but it retries after [`Unavailable`](ErrorKind::Unavailable), as the driver does. For tests with a
+/// short request timeout, which a request may exceed on a busy machine.
 ///
 /// # Panics
 ///
@@ -94,7 +94,7 @@ pub async fn acquire_with_retries(backend: &dyn Backend, claim: &Claim) -> Grant
         loop {
             match backend.try_acquire(claim).await {
                 Ok(grant) => return grant.unwrap_or_else(|| panic!("another owner holds `{}`", claim.key)),
-                Err(error) if error.kind() == ErrorKind::Unavailable => tokio::time::sleep(TICK).await,
+                Err(error) if error.kind() == ErrorKind::Unavailable => tokio::time::sleep(MIN_POLL_INTERVAL).await,
                 Err(error) => panic!("{error}"),
             }
         }
@@ -115,20 +115,20 @@ pub async fn eventually(what: &str, condition: impl AsyncFnMut() -> bool) {
     eventually_within(TEST_LIMIT, what, condition).await;
 }
 
-/// Like [`eventually`], with another limit.
+/// Like [`eventually`], with another timeout.
 ///
 /// # Panics
 ///
-/// After `limit`. The message contains `what`.
+/// After `max_wait`. The message contains `what`.
 ///
 /// # Cancel safety
 ///
 /// Cancel safe if `condition` is.
-pub async fn eventually_within(limit: Duration, what: &str, mut condition: impl AsyncFnMut() -> bool) {
+pub async fn eventually_within(max_wait: Duration, what: &str, mut condition: impl AsyncFnMut() -> bool) {
     let start = Moment::now();
-    let end = start.saturating_add(limit);
+    let end = start.saturating_add(max_wait);
     while !condition().await {
-        assert!(Moment::now() < end, "expected within {limit:?}, got no change: {what}");
+        assert!(Moment::now() < end, "expected within {max_wait:?}, got no change: {what}");
         tokio::time::sleep(next_pause(start)).await;
     }
 }
@@ -151,7 +151,7 @@ pub fn block_until(what: &str, mut condition: impl FnMut() -> bool) {
 /// The pause before the next check in a wait that began at `start`. It grows, because a check may cost the server a
 /// connection or a process, and so delay what the test waits for.
 pub(crate) fn next_pause(start: Moment) -> Duration {
-    (Moment::now().saturating_duration_since(start) / 10).clamp(TICK, Duration::from_millis(50))
+    (Moment::now().saturating_duration_since(start) / 10).clamp(MIN_POLL_INTERVAL, Duration::from_millis(50))
 }
 
 /// The output of a future that must finish soon.

@@ -43,7 +43,7 @@
 //! | `late:STEP` | the message arrives after this step |
 //! | `reply-lost`, `reply-late:STEP` | the request is applied; the connection is closed, or the reply is late |
 //! | `torn` | the connection ends in the middle of the reply or the push |
-//! | `pause` | from this write on, the client's writes wait for one and a half request limits; reads are answered |
+//! | `pause` | from this write on, the client's writes wait for one and a half request timeouts; reads are answered |
 //! | `outage` | from this write on, and for the same time, each request of the client ends its connection |
 //! | `error:full` | in `elect`, the store refuses the write because it has no room |
 //! | `error:NAME` | the request is not applied, and gets a transient error of its protocol |

@@ -115,7 +115,7 @@ impl Hold<'_> {
 
 /// The acquisitions, in the order in which they started.
 pub(super) fn claims<'a>(events: &[&'a Event]) -> Vec<Claim<'a>> {
-    let mut by_number: HashMap<u64, usize, BuildHasherDefault<Spread>> =
+    let mut by_number: HashMap<u64, usize, BuildHasherDefault<MultiplicativeHasher>> =
         HashMap::with_capacity_and_hasher(events.len() / 4, BuildHasherDefault::default());
     let mut claims: Vec<Claim<'a>> = Vec::with_capacity(events.len() / 4);
     let mut ends: HashMap<&str, Vec<&'a Event>> = HashMap::new();
@@ -192,9 +192,9 @@ pub(super) fn by_key<'a, T>(all: &[T], key_of: impl Fn(&T) -> &'a str) -> Vec<Ve
 
 /// Hashes the numbers of holds, which are consecutive. The default hasher would slow the checks down.
 #[derive(Default)]
-struct Spread(u64);
+struct MultiplicativeHasher(u64);
 
-impl Hasher for Spread {
+impl Hasher for MultiplicativeHasher {
     fn write(&mut self, bytes: &[u8]) {
         bytes.iter().for_each(|byte| self.write_u64(u64::from(*byte)));
     }

@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, KeyUsagePurpose};
 
-/// New certificates for a private server: one of an authority, and one for `localhost` and 127.0.0.1 that the authority
+/// New certificates for a private server: one of a CA, and one for `localhost` and 127.0.0.1 that the CA
 /// has signed. Needs the feature `tls`.
 ///
 /// # Examples
@@ -24,7 +24,7 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, 
 /// ```
 #[derive(Clone)]
 pub struct Certificates {
-    authority: String,
+    ca: String,
     server: String,
     key: String,
 }
@@ -39,10 +39,10 @@ impl Certificates {
         Self::make().map_err(io::Error::other)
     }
 
-    /// The authority's certificate, in PEM. Clients must trust it.
+    /// The CA certificate, in PEM. Clients must trust it.
     #[must_use]
     pub fn authority(&self) -> &str {
-        &self.authority
+        &self.ca
     }
 
     /// The server's certificate, in PEM.
@@ -58,16 +58,16 @@ impl Certificates {
     }
 
     fn make() -> Result<Self, rcgen::Error> {
-        let mut authority = CertificateParams::new(Vec::new())?;
-        authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        authority.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-        authority.distinguished_name.push(DnType::CommonName, "lock-testkit");
-        let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate()?)?;
+        let mut ca = CertificateParams::new(Vec::new())?;
+        ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        ca.key_usages = vec![KeyUsagePurpose::KeyCertSign];
+        ca.distinguished_name.push(DnType::CommonName, "lock-testkit");
+        let ca = CertifiedIssuer::self_signed(ca, KeyPair::generate()?)?;
 
         let key = KeyPair::generate()?;
         let server = CertificateParams::new(["localhost".to_owned(), Ipv4Addr::LOCALHOST.to_string()])?;
-        let server = server.signed_by(&key, &authority)?;
-        Ok(Self { authority: authority.pem(), server: server.pem(), key: key.serialize_pem() })
+        let server = server.signed_by(&key, &ca)?;
+        Ok(Self { ca: ca.pem(), server: server.pem(), key: key.serialize_pem() })
     }
 }
 

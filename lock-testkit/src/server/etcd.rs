@@ -20,10 +20,10 @@ use crate::server::{act, program};
 use crate::{Process, TempFolder};
 
 /// How long a cluster may take until every member is healthy.
-const START_LIMIT: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A private etcd cluster on 127.0.0.1, with reserved ports and a temporary folder. Dropping it kills the members and
-/// removes the folder. The same happens when this process is killed.
+/// A private etcd cluster on 127.0.0.1, with reserved ports and a temporary directory. Dropping it kills the members
+/// and removes the directory. The same happens when this process is killed.
 ///
 /// All methods are synchronous and short, so sync and async tests may call them. The program is `etcd` on PATH, or the
 /// one in the variable `HASP_ETCD`. It needs etcd 3.4 or later, and Linux.
@@ -46,9 +46,9 @@ const START_LIMIT: Duration = Duration::from_secs(60);
 /// # Ok::<(), std::io::Error>(())
 /// ```
 pub struct EtcdCluster {
-    // Dropped before the folder, so that the members have ended when it is removed.
+    // Dropped before the directory, so that the members have ended when it is removed.
     members: Vec<EtcdMember>,
-    _folder: TempFolder,
+    _directory: TempFolder,
 }
 
 impl EtcdCluster {
@@ -96,7 +96,7 @@ impl EtcdCluster {
     ///
     /// If no majority of the members agrees on a leader within 30 s.
     pub fn leader(&self) -> io::Result<usize> {
-        let limit = Moment::now().saturating_add(Duration::from_secs(30));
+        let deadline = Moment::now().saturating_add(Duration::from_secs(30));
         loop {
             let statuses: Vec<_> = self.members.iter().map(|member| member.status().ok()).collect();
             for (index, status) in statuses.iter().enumerate() {
@@ -106,7 +106,7 @@ impl EtcdCluster {
                     return Ok(index);
                 }
             }
-            if limit.remaining().is_zero() {
+            if deadline.remaining().is_zero() {
                 return Err(io::Error::new(
                     io::ErrorKind::TimedOut,
                     "the members of the etcd cluster did not agree on a leader within 30 s",
@@ -219,23 +219,23 @@ impl EtcdClusterBuilder {
         let mut tries = 0;
         loop {
             tries += 1;
-            let folder = TempFolder::new("hasp-etcd-")?;
-            let members = self.plan(&program, folder.path())?;
+            let directory = TempFolder::new("hasp-etcd-")?;
+            let members = self.plan(&program, directory.path())?;
             match start_all(&members) {
-                Ok(()) => return Ok(EtcdCluster { members, _folder: folder }),
+                Ok(()) => return Ok(EtcdCluster { members, _directory: directory }),
                 Err(error) if error.kind() == io::ErrorKind::AddrInUse && tries < PORTS_TRIED => {}
                 Err(error) => return Err(error),
             }
         }
     }
 
-    fn plan(&self, program: &Path, folder: &Path) -> io::Result<Vec<EtcdMember>> {
+    fn plan(&self, program: &Path, directory: &Path) -> io::Result<Vec<EtcdMember>> {
         let tls_port = || self.tls.as_ref().map(|_| Port::free()).transpose();
         let ports = (0..self.members).map(|_| Ok((Port::free()?, Port::free()?, tls_port()?)));
         let ports = ports.collect::<io::Result<Vec<_>>>()?;
         let peers: Vec<_> =
             ports.iter().enumerate().map(|(index, (_, peer, _))| format!("m{index}={}", url_of(peer))).collect();
-        let tls_files = [folder.join("tls.crt"), folder.join("tls.key")];
+        let tls_files = [directory.join("tls.crt"), directory.join("tls.key")];
         if let Some(Tls { certificate, key }) = &self.tls {
             fs::write(&tls_files[0], certificate)?;
             fs::write(&tls_files[1], key)?;
@@ -245,13 +245,13 @@ impl EtcdClusterBuilder {
             let tls_url = tls.as_ref().map(|port| format!(",{}", tls_url_of(port))).unwrap_or_default();
             let mut arguments = [
                 ("--name", format!("m{index}")),
-                ("--data-dir", folder.join(format!("m{index}")).display().to_string()),
+                ("--data-dir", directory.join(format!("m{index}")).display().to_string()),
                 ("--listen-client-urls", format!("{client_url}{tls_url}")),
                 ("--advertise-client-urls", client_url),
                 ("--listen-peer-urls", peer_url.clone()),
                 ("--initial-advertise-peer-urls", peer_url),
                 ("--initial-cluster", peers.join(",")),
-                ("--initial-cluster-token", folder.display().to_string()),
+                ("--initial-cluster-token", directory.display().to_string()),
                 ("--initial-cluster-state", "new".to_owned()),
                 ("--logger", "zap".to_owned()),
                 ("--log-level", "warn".to_owned()),
@@ -272,7 +272,7 @@ impl EtcdClusterBuilder {
                 program: program.to_owned(),
                 arguments,
                 environment: self.environment.clone(),
-                log: folder.join(format!("m{index}.log")),
+                log: directory.join(format!("m{index}.log")),
                 client,
                 _peer: peer,
                 tls,
@@ -391,7 +391,7 @@ impl EtcdMember {
     ///
     /// If the member ends, or is not healthy within 60 s, with the end of its log.
     pub fn wait_until_healthy(&self) -> io::Result<()> {
-        let limit = Moment::now().saturating_add(START_LIMIT);
+        let deadline = Moment::now().saturating_add(START_TIMEOUT);
         loop {
             let health = gateway::get(self.addr(), "/health");
             if health.as_ref().is_ok_and(|health| health["health"] == "true") {
@@ -401,7 +401,7 @@ impl EtcdMember {
                 Some(process) => !process.is_running()?,
                 None => true,
             };
-            if ended || limit.remaining().is_zero() {
+            if ended || deadline.remaining().is_zero() {
                 let log = fs::read_to_string(&self.log)?;
                 let in_use = ended && log.contains("address already in use");
                 let kind = if in_use { io::ErrorKind::AddrInUse } else { io::ErrorKind::Other };

@@ -13,7 +13,7 @@ use crate::fault::Proxy;
 use crate::{Certificates, EtcdCluster, TempFolder};
 
 /// A private control plane of Kubernetes on 127.0.0.1: API servers and their etcd, with RBAC. It runs no pods. Dropping
-/// it kills the servers and removes their folder. The same happens when this process is killed.
+/// it kills the servers and removes their directory. The same happens when this process is killed.
 ///
 /// The program is `kube-apiserver` on PATH, or the one in the variable `HASP_KUBE_APISERVER`. It needs Linux, etcd, and
 /// the feature `tls`. All methods block.
@@ -30,11 +30,11 @@ use crate::{Certificates, EtcdCluster, TempFolder};
 /// # Ok::<(), std::io::Error>(())
 /// ```
 pub struct KubernetesCluster {
-    // Dropped in this order, so that nothing writes to the folder when it is removed.
+    // Dropped in this order, so that nothing writes to the directory when it is removed.
     servers: Vec<ApiServer>,
     proxy: Option<Proxy>,
     etcd: EtcdCluster,
-    folder: TempFolder,
+    directory: TempFolder,
 }
 
 impl KubernetesCluster {
@@ -85,13 +85,13 @@ impl KubernetesCluster {
     /// A kubeconfig file for that user and the first server, over TLS.
     #[must_use]
     pub fn kubeconfig(&self) -> PathBuf {
-        self.folder.path().join("kubeconfig")
+        self.directory.path().join("kubeconfig")
     }
 
     /// The text of a kubeconfig for a server's URL or that of a proxy. `user` is its login, such as `{"token": "…"}`.
     #[must_use]
     pub fn kubeconfig_text(&self, url: &str, user: &Value) -> String {
-        let cluster = json!({ "server": url, "certificate-authority": self.folder.path().join("authority.crt") });
+        let cluster = json!({ "server": url, "certificate-authority": self.directory.path().join("authority.crt") });
         let config = json!({
             "apiVersion": "v1",
             "kind": "Config",
@@ -143,7 +143,7 @@ impl KubernetesCluster {
         let create = |path: String, object: Value| self.call("POST", &path, Some(&object));
         let accounts = format!("/api/v1/namespaces/{namespace}/serviceaccounts");
         create(accounts.clone(), json!({ "metadata": metadata }))?;
-        // A right that only this Role grants shows when the server has read the Role and its binding.
+        // Only this Role grants the permission. Once it applies, the server has read the Role and its binding.
         let marker = json!({ "apiGroups": ["test"], "resources": ["markers"], "verbs": ["get"] });
         let rules: Vec<_> = rules.as_array().into_iter().flatten().chain([&marker]).collect();
         create(format!("{rbac}/{namespace}/roles"), json!({ "metadata": metadata, "rules": rules }))?;
@@ -227,10 +227,10 @@ impl KubernetesClusterBuilder {
         let etcd = EtcdCluster::builder().members(members);
         let etcd = if self.is_durable { etcd } else { etcd.quick() }.start()?;
         let proxy = self.has_proxy.then(|| Proxy::start_etcd(etcd.member(0).addr())).transpose()?;
-        let (folder, certificates) = (TempFolder::new("hasp-kubernetes-")?, Certificates::new()?);
+        let (directory, certificates) = (TempFolder::new("hasp-kubernetes-")?, Certificates::new()?);
         let token = format!("{:032x}", fastrand::u128(..));
         let file = |name: &str, text: &str| {
-            let path = folder.path().join(name);
+            let path = directory.path().join(name);
             fs::write(&path, text).map(|()| path.display().to_string())
         };
         file("authority.crt", certificates.authority())?;
@@ -252,7 +252,7 @@ impl KubernetesClusterBuilder {
         let server = |index: usize| {
             let member = proxy.as_ref().map_or_else(|| etcd.member(index % members).addr(), Proxy::addr);
             let flags = [&flags[..], &[format!("--etcd-servers=http://{member}")]].concat();
-            let log = folder.path().join(format!("kube-apiserver-{index}.log"));
+            let log = directory.path().join(format!("kube-apiserver-{index}.log"));
             ApiServer::new(&program, flags, certificates.authority(), &token, log)
         };
         let servers = (0..self.servers).map(server).collect::<io::Result<Vec<_>>>()?;
@@ -260,7 +260,7 @@ impl KubernetesClusterBuilder {
             let starts: Vec<_> = servers.iter().map(|server| scope.spawn(|| server.restart())).collect();
             starts.into_iter().try_for_each(|start| start.join().expect("a start does not panic"))
         })?;
-        let cluster = KubernetesCluster { servers, proxy, etcd, folder };
+        let cluster = KubernetesCluster { servers, proxy, etcd, directory };
         fs::write(
             cluster.kubeconfig(),
             cluster.kubeconfig_text(&cluster.servers[0].url(), &json!({ "token": token })),

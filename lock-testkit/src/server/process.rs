@@ -14,7 +14,7 @@ use lock_core::Moment;
 use crate::system::{self, Signal};
 
 /// How long a signal may take to have an effect; it usually takes milliseconds.
-pub(crate) const SIGNAL_LIMIT: Duration = Duration::from_secs(10);
+pub(crate) const SIGNAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A child process that ends with its owner: when this value is dropped, and also when the whole process is killed.
 ///
@@ -127,9 +127,9 @@ impl Process {
     /// If the process has ended, or does not stop within 10 s.
     pub fn stop(&self) -> io::Result<()> {
         self.signal(Signal::SIGSTOP)?;
-        let limit = Moment::now().saturating_add(SIGNAL_LIMIT);
+        let deadline = Moment::now().saturating_add(SIGNAL_TIMEOUT);
         while !self.is_stopped()? {
-            if limit.remaining().is_zero() {
+            if deadline.remaining().is_zero() {
                 return Err(io::Error::new(
                     io::ErrorKind::TimedOut,
                     format!("process {} did not stop within 10 s", self.pid),
@@ -152,9 +152,9 @@ impl Process {
     /// Sends a signal that asks the process to end, and returns when it has ended.
     pub(crate) fn end(&self, signal: Signal) -> io::Result<()> {
         self.signal(signal)?;
-        let limit = Moment::now().saturating_add(SIGNAL_LIMIT);
+        let deadline = Moment::now().saturating_add(SIGNAL_TIMEOUT);
         while self.is_running()? {
-            if limit.remaining().is_zero() {
+            if deadline.remaining().is_zero() {
                 let message = format!("process {} did not end within 10 s after {signal:?}", self.pid);
                 return Err(io::Error::new(io::ErrorKind::TimedOut, message));
             }

@@ -24,7 +24,7 @@ pub(crate) fn find(
         )));
     }
     env::split_paths(&path.unwrap_or_default())
-        .map(|folder| folder.join(program))
+        .map(|directory| directory.join(program))
         .find(|program| program.is_file())
         .ok_or_else(|| {
             missing(format!(

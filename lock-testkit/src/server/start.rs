@@ -16,7 +16,7 @@ use crate::support::next_pause;
 pub(super) fn start<T>(
     mut command: Command,
     log: &Path,
-    limit: Duration,
+    start_timeout: Duration,
     mut check: impl FnMut() -> io::Result<T>,
 ) -> io::Result<Process> {
     let output = OpenOptions::new().create(true).append(true).open(log)?;
@@ -24,11 +24,11 @@ pub(super) fn start<T>(
     command.stdin(Stdio::null()).stdout(Stdio::from(output.try_clone()?)).stderr(Stdio::from(output));
     let process = Process::spawn(command)?;
     let started = Moment::now();
-    let limit = started.saturating_add(limit);
+    let deadline = started.saturating_add(start_timeout);
     loop {
         let Err(error) = check() else { return Ok(process) };
         let ended = !process.is_running()?;
-        if ended || limit.remaining().is_zero() {
+        if ended || deadline.remaining().is_zero() {
             let name = log.file_stem().unwrap_or_default().display();
             let log = fs::read(log)?;
             let log = String::from_utf8_lossy(&log[usize::try_from(logged_before).unwrap_or(0)..]).into_owned();

@@ -9,16 +9,16 @@ use std::{fmt, io, thread};
 
 use lock_core::Moment;
 
-use self::member::{ANSWER_LIMIT, EARLY_ANSWER_LIMIT, Member, Ports, Program};
+use self::member::{ANSWER_TIMEOUT, EARLY_ANSWER_TIMEOUT, Member, Ports, Program};
 use crate::TempFolder;
 use crate::fault::Proxy;
 use crate::server::act;
 
 /// How long an ensemble may take until every member serves clients.
-const START_LIMIT: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A private `ZooKeeper` ensemble on 127.0.0.1 with one or more members, reserved ports and a temporary folder.
-/// Dropping it kills the servers and removes the folder. The same happens when this process is killed.
+/// A private `ZooKeeper` ensemble on 127.0.0.1 with one or more members, reserved ports and a temporary directory.
+/// Dropping it kills the servers and removes the directory. The same happens when this process is killed.
 ///
 /// The servers answer every four-letter command. They do not wait until data is on disk, so a killed server loses
 /// nothing, but a power failure could lose data. The data survives a [`restart`](ZooKeeperEnsemble::restart), unless it
@@ -38,11 +38,11 @@ const START_LIMIT: Duration = Duration::from_secs(60);
 /// # Ok::<(), std::io::Error>(())
 /// ```
 pub struct ZooKeeperEnsemble {
-    // Dropped before the folder, so that the members have ended when it is removed.
+    // Dropped before the directory, so that the members have ended when it is removed.
     members: Vec<Mutex<Member>>,
     ports: Vec<Ports>,
     links: Vec<Link>,
-    _folder: TempFolder,
+    _directory: TempFolder,
 }
 
 impl ZooKeeperEnsemble {
@@ -114,14 +114,14 @@ impl ZooKeeperEnsemble {
     ///
     /// If the member does not answer within 5 s.
     pub fn command(&self, member: usize, command: &str) -> io::Result<String> {
-        self.ports[member].ask(command, ANSWER_LIMIT)
+        self.ports[member].ask(command, ANSWER_TIMEOUT)
     }
 
     /// The current leader; `None` during an election, or without a majority.
     #[must_use]
     pub fn leader(&self) -> Option<usize> {
         (0..self.size()).find(|member| {
-            let mode = self.ports[*member].mode(ANSWER_LIMIT);
+            let mode = self.ports[*member].mode(ANSWER_TIMEOUT);
             mode.is_ok_and(|mode| mode.is_some_and(|mode| mode == "leader" || mode == "standalone"))
         })
     }
@@ -221,19 +221,19 @@ impl ZooKeeperEnsemble {
 
     /// Waits until a member serves clients, alone or as part of a majority.
     fn await_service(&self, member: usize) -> io::Result<()> {
-        let limit = Moment::now().saturating_add(START_LIMIT);
-        let mut answer_limit = EARLY_ANSWER_LIMIT;
+        let deadline = Moment::now().saturating_add(START_TIMEOUT);
+        let mut answer_timeout = EARLY_ANSWER_TIMEOUT;
         loop {
-            let mode = self.ports[member].mode(answer_limit);
-            // On a busy machine, every answer may take longer than the first limit.
+            let mode = self.ports[member].mode(answer_timeout);
+            // On a busy machine, every answer may take longer than the first timeout.
             if mode.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock) {
-                answer_limit = ANSWER_LIMIT.min(answer_limit * 2);
+                answer_timeout = ANSWER_TIMEOUT.min(answer_timeout * 2);
             }
             if matches!(mode, Ok(Some(_))) {
                 return Ok(());
             }
             let running = self.member(member).process.is_running()?;
-            if !running || limit.remaining().is_zero() {
+            if !running || deadline.remaining().is_zero() {
                 let log = self.log(member)?;
                 let kind = match running {
                     _ if log.contains("Address already in use") => io::ErrorKind::AddrInUse,
@@ -299,13 +299,13 @@ impl ZooKeeperEnsembleBuilder {
     }
 
     /// Adds a second client port with TLS to each member. Both files are in PEM: `identity` has the server's key and
-    /// certificate, and `authority` must have signed the certificate of each client.
-    pub fn tls(mut self, identity: &Path, authority: &Path) -> Self {
+    /// certificate, and the server verifies each client's certificate with `ca_certificate`.
+    pub fn tls(mut self, identity: &Path, ca_certificate: &Path) -> Self {
         self.tls = Some(format!(
             "serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory\nsecureClientPortAddress=127.0.0.1\n\
              ssl.keyStore.type=PEM\nssl.keyStore.location={}\nssl.trustStore.type=PEM\nssl.trustStore.location={}\n",
             identity.display(),
-            authority.display(),
+            ca_certificate.display(),
         ));
         self
     }
@@ -338,7 +338,7 @@ impl ZooKeeperEnsembleBuilder {
     }
 
     fn start_once(&self, program: &Program) -> io::Result<ZooKeeperEnsemble> {
-        let folder = TempFolder::new("hasp-zookeeper-")?;
+        let directory = TempFolder::new("hasp-zookeeper-")?;
         let ports = (0..self.members).map(|_| Ports::free(self.tls.is_some())).collect::<io::Result<Vec<_>>>()?;
         let links = if self.links { Link::between(&ports)? } else { Vec::new() };
         let mut members = Vec::new();
@@ -354,9 +354,9 @@ impl ZooKeeperEnsembleBuilder {
                 quorum(member, &ports, &links),
                 self.config,
             );
-            members.push(Mutex::new(Member::start(program.clone(), folder.path(), member + 1, &config)?));
+            members.push(Mutex::new(Member::start(program.clone(), directory.path(), member + 1, &config)?));
         }
-        let ensemble = ZooKeeperEnsemble { members, ports, links, _folder: folder };
+        let ensemble = ZooKeeperEnsemble { members, ports, links, _directory: directory };
         for member in 0..self.members {
             ensemble.await_service(member)?;
         }

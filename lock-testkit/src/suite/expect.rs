@@ -14,7 +14,7 @@ use tokio::task::JoinError;
 pub(super) const MARGIN: Duration = Duration::from_secs(8);
 
 /// How long a trial may take.
-pub(super) const TRIAL_LIMIT: Duration = Duration::from_secs(120);
+pub(super) const TRIAL_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Checks the result of a step. `step` names the key.
 #[track_caller]
@@ -87,10 +87,10 @@ pub(super) fn output<T>(ended: Result<T, JoinError>) -> T {
     ended.unwrap_or_else(|failed| resume_unwind(failed.into_panic()))
 }
 
-/// The output of a step, which must end within `limit`.
-pub(super) async fn within<T>(limit: Duration, step: impl Display, future: impl Future<Output = T>) -> T {
-    let ended = tokio::time::timeout(limit, future).await;
-    ended.unwrap_or_else(|_elapsed| panic!("{step}: expected to end within {limit:?}, got no end"))
+/// The output of a step, which must end within `max_wait`.
+pub(super) async fn within<T>(max_wait: Duration, step: impl Display, future: impl Future<Output = T>) -> T {
+    let ended = tokio::time::timeout(max_wait, future).await;
+    ended.unwrap_or_else(|_elapsed| panic!("{step}: expected to end within {max_wait:?}, got no end"))
 }
 
 /// The output of a step, which must end soon.

@@ -266,10 +266,10 @@ async fn take(locks: &Locks, key: &LockKey, lease: Lease) -> Result<LockGuard> {
     locks.lock(key)?.with_lease(lease).acquire_within(TEST_LIMIT).await
 }
 
-/// Waits until the guard's lock is lost, and checks the reason. The loss must come within `limit`.
-async fn expect_loss(guard: &LockGuard, limit: Duration, wanted: LossReason) {
+/// Waits until the guard's lock is lost, and checks the reason. The loss must come within `max_wait`.
+async fn expect_loss(guard: &LockGuard, max_wait: Duration, wanted: LossReason) {
     let step = format!("loss of `{}`", guard.key());
-    expect(&step, &within(limit, &step, guard.lost()).await, &wanted);
+    expect(&step, &within(max_wait, &step, guard.lost()).await, &wanted);
     expect_held(guard, &format!("after its {wanted:?} loss"), false);
 }
 

@@ -60,7 +60,7 @@ pub(super) fn trials(suite: &mut Suite) {
         let (locks, others) = (locks(fixture).await, fixture.connect().await);
         let held = hold(fixture, &*others, &key("limit")).await?;
         let lock = locks.lock(&held.claim.key)?;
-        // The store must have answered within the limit; otherwise the error rightly reports an outage.
+        // The store must have answered within the timeout; otherwise the error rightly reports an outage.
         let limit = steady(fixture);
         let step = format!("acquire_within {limit:?} of `{}` while it is held", lock.key());
         expect_error(step, lock.acquire_within(limit).await, ErrorKind::TimedOut);
@@ -68,7 +68,7 @@ pub(super) fn trials(suite: &mut Suite) {
         hold_soon(fixture, &*others, lock.key(), MARGIN).await.map(drop)
     });
 
-    // The store answers, so the retry limit for an outage does not limit how long the client waits for another holder.
+    // The store answers, so the retry period for an outage does not limit how long the client waits for another holder.
     suite.always("locks::contention_is_not_an_outage", async |fixture| {
         let others = fixture.connect().await;
         let options = Options::new().with_unavailable_after(Duration::from_millis(100));

@@ -7,12 +7,12 @@ use lock_core::backend::{Backend, Claim, ClaimId, Grant, Renew, Renewal, Stop};
 use lock_core::{ErrorKind, Lease, LockKey, Locks, Mode, Moment, Options, Owner, Result};
 use tokio::task::JoinHandle;
 
-use super::expect::{MARGIN, TRIAL_LIMIT, expect, expect_so, expect_some, output, release_held, within};
+use super::expect::{MARGIN, TRIAL_TIMEOUT, expect, expect_so, expect_some, output, release_held, within};
 use super::fixture::Fixture;
 use crate::repetition;
 
 /// The shortest pause between two checks of a condition.
-const TICK: Duration = Duration::from_millis(5);
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// For how long a busy machine may stand still.
 const STALL: Duration = Duration::from_secs(2);
@@ -39,7 +39,7 @@ pub(super) fn steady(fixture: &dyn Fixture) -> Duration {
 
 /// A ttl that does not end during a trial.
 pub(super) fn long(fixture: &dyn Fixture) -> Duration {
-    store_ttl(fixture, TRIAL_LIMIT)
+    store_ttl(fixture, TRIAL_TIMEOUT)
 }
 
 /// The ttl that the store uses for this ttl: at least its minimum, rounded up to its step.
@@ -181,7 +181,7 @@ pub(super) async fn hold_after(
             return Ok(());
         }
         // A lock that ends early stays free, so only the attempts near the deadline must be close together.
-        tokio::time::sleep(TICK.max(end.remaining() / 2)).await;
+        tokio::time::sleep(MIN_POLL_INTERVAL.max(end.remaining() / 2)).await;
     }
     hold_soon(fixture, client, key, MARGIN).await.map(drop)
 }
@@ -265,9 +265,9 @@ impl Waiter {
         self.ended_within(MARGIN).await
     }
 
-    async fn ended_within(self, limit: Duration) -> Result<Option<Grant>> {
+    async fn ended_within(self, max_wait: Duration) -> Result<Option<Grant>> {
         let step = format!("wait for `{}` after its release or its stop", self.claim.key);
-        output(within(limit, step, self.wait).await)
+        output(within(max_wait, step, self.wait).await)
     }
 
     /// The grant of the wait, which must come soon.
@@ -305,7 +305,7 @@ pub(super) async fn eventually(what: &str, mut condition: impl AsyncFnMut() -> b
 
 /// The pause between two checks. It grows with the wait, so that a trial that waits does not slow down the others.
 async fn pause(waited: Duration) {
-    tokio::time::sleep(TICK.max(waited / 10)).await;
+    tokio::time::sleep(MIN_POLL_INTERVAL.max(waited / 10)).await;
 }
 
 /// `Locks` with a new client and the default options.

@@ -9,8 +9,8 @@ use super::trial::Suite;
 use super::{Fixture, run_trials, trials_of};
 use crate::tier;
 
-/// The request limit for a fixture's clients. A trial ends at its first error, so the limit must outlast a stall of the
-/// machine. It is shorter than the longest wait of a trial, which shows that it does not end a wait.
+/// The request timeout for a fixture's clients. A trial ends at its first error, so the timeout must outlast a stall of
+/// the machine. One trial waits for longer than this, to show that the request timeout does not end a wait.
 pub const REQUEST_LIMIT: Duration = Duration::from_secs(5);
 
 /// Like [`run`](super::run). Each of the `variants` differs from one of the `fixtures` only in how it reaches the

@@ -5,7 +5,7 @@ use libtest_mimic::Failed;
 use lock_core::backend::{Exclusion, Expiry, Fencing, OwnerCheck, WakeUp};
 use lock_core::{Mode, Result};
 
-use super::expect::TRIAL_LIMIT;
+use super::expect::TRIAL_TIMEOUT;
 use super::fixture::{Clock, Fixture};
 use super::steps::permit;
 
@@ -118,8 +118,8 @@ fn run(fixture: &dyn Fixture, trial: Pin<Box<dyn Future<Output = Result<()>> + '
         Clock::Virtual => tokio::runtime::Builder::new_current_thread(),
     };
     let runtime = runtime.worker_threads(2).start_paused(fixture.clock() == Clock::Virtual).enable_all().build()?;
-    match runtime.block_on(async { tokio::time::timeout(TRIAL_LIMIT, trial).await }) {
+    match runtime.block_on(async { tokio::time::timeout(TRIAL_TIMEOUT, trial).await }) {
         Ok(outcome) => Ok(outcome?),
-        Err(_elapsed) => Err(format!("the trial did not end within {TRIAL_LIMIT:?}").into()),
+        Err(_elapsed) => Err(format!("the trial did not end within {TRIAL_TIMEOUT:?}").into()),
     }
 }

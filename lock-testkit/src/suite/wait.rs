@@ -261,7 +261,7 @@ pub(super) fn trials(suite: &mut Suite) {
     suite.always("wait::waiting_is_reported_once_the_store_has_answered_busy", async |fixture| {
         let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
         let held = hold(fixture, &*ours, &key("waiting")).await?;
-        // `start` returns when the wait is reported. The wait must then last longer than a store's limit for a request.
+        // `start` returns when the wait is reported. The wait must then last longer than the request timeout.
         let waiter = Waiter::start(theirs, claim(fixture, &held.claim.key, long(fixture))).await;
         tokio::time::sleep(REQUEST_LIMIT + Duration::from_secs(1)).await;
         waiter.assert_waiting();

@@ -38,7 +38,7 @@ const AIMS: &[(&str, &str, usize, usize)] = &[
     ("crowd", "a", 2, 2),
 ];
 
-/// One plot for each loop that retries. Only these get the disturbances that test its patience.
+/// One plot for each loop that retries. Only these get the disturbances that test its retry period.
 const RETRYING: &[&str] = &["queue", "all", "at-most-once", "at-least-once", "elect", "tasks"];
 
 /// Each kind of disturbance at the plot's aim.

@@ -3,8 +3,8 @@ use std::str::FromStr;
 
 use super::plot::Plot;
 
-/// A plot with its disturbances. As text, `extend,a/EVALSHA/1/late:2` is the plot `extend`, in which the first EVALSHA of
-/// client `a` arrives after step 2.
+/// A plot with its disturbances. As text, `extend,a/EVALSHA/1/late:2` is the plot `extend`, in which the first EVALSHA
+/// of client `a` arrives after step 2.
 ///
 /// A step can take the place of the command: `a/step-2/1` is the first request of `a` from step 2 on, in any protocol.
 /// Requests that only connect, subscribe, watch or read do not count there.

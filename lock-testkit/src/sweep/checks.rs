@@ -14,7 +14,7 @@ use crate::history::{Anomaly, History, Hold};
 /// Records what the guards of one key promise, and finds the promises that are broken.
 pub(super) struct Checks {
     pub(super) key: LockKey,
-    /// What the time line calls the key, such as "the lock".
+    /// What the timeline calls the key, such as "the lock".
     pub(super) name: &'static str,
     timeline: Timeline,
     history: History,

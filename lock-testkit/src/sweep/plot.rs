@@ -48,8 +48,8 @@ impl Plot {
         matches!(self.steps[0], Elect(_))
     }
 
-    /// Whether the plot, or its confirmed record, must outlast the patience of its clients.
-    pub(super) fn outlasts_patience(&self) -> bool {
+    /// Whether the plot, or its confirmed record, must outlast the retry period of its clients.
+    pub(super) fn outlasts_retry_period(&self) -> bool {
         self.steps.iter().any(|step| matches!(step, WaitInEachMode(_) | AtMostOnce(_)))
     }
 
@@ -128,7 +128,7 @@ pub(super) const PLOTS: &[Plot] = &[
     ),
     Plot::new("permit-force", ONE_OF_TWO, &[Acquire("a"), Force("a"), Try("b"), Notice, Release]),
     Plot::new("elect", Exclusive, &[Elect("a"), Elect("b"), Expire, Finish]),
-    // The first hold keeps the key in the client's memory, until a failure of `Visit` is older than its patience.
+    // The first hold keeps the key in the client's memory, until a failure of `Visit` is older than its retry period.
     Plot::new("tasks", ONE_OF_TWO, &[Acquire("a"), Visit("a"), Outlast, WaitInEachMode("a"), Release, ServeAll]),
     Plot::new("crowd", Shared, &[Acquire("b"), Crowd("a"), Release, Acquire(WRITER), Release]),
 ];

@@ -34,15 +34,15 @@ use super::timeline::{Timeline, lock};
 use crate::fault::Scripts;
 
 /// How long a step or the clean-up may take. The entries of waiters end by themselves within half of this time.
-const LIMIT: Duration = Duration::from_secs(40);
+const STEP_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// For how long a client retries. No disturbance takes so long.
-const PATIENCE: Duration = Duration::from_secs(30);
+const RETRY_PERIOD: Duration = Duration::from_secs(30);
 
 /// The pause between two attempts of the rival.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// What happened in one run. It prints its case, its violations and its time line.
+/// What happened in one run. It prints its case, its violations and its timeline.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Outcome {
@@ -103,20 +103,21 @@ impl Run {
         let ttl = ttl.max(rival.backend().guarantees().min_ttl);
         let timeline = Timeline::new();
         let network = Network::start(&*target, &case, scripts, &timeline)?;
-        let patience = if case.plot.outlasts_patience() { ttl } else { PATIENCE };
+        let retry_period = if case.plot.outlasts_retry_period() { ttl } else { RETRY_PERIOD };
         let mut clients = BTreeMap::new();
         for (&name, proxies) in &network.proxies {
-            let limit = Moment::now().saturating_add(LIMIT);
+            let deadline = Moment::now().saturating_add(STEP_TIMEOUT);
             let backend = loop {
                 match target.connect(network.addrs(name), ttl / 4).await {
-                    // The request limit is short for a machine that starts many runs.
-                    Err(error) if error.kind() == ErrorKind::Unavailable && Moment::now() < limit => {}
+                    // The request timeout is short for a machine that starts many runs.
+                    Err(error) if error.kind() == ErrorKind::Unavailable && Moment::now() < deadline => {}
                     backend => break backend.map_err(io::Error::other)?,
                 }
                 sleep(PAUSE).await;
             };
             reserve_ports(proxies, &backend);
-            let locks = Locks::with_options(backend, Options::new().with_label(name).with_unavailable_after(patience));
+            let locks =
+                Locks::with_options(backend, Options::new().with_label(name).with_unavailable_after(retry_period));
             clients.insert(name, Client { locks, owner: Owner::random(), cancel: Notify::new() });
         }
         // All keys have one hash tag, so that one event in a Redis Cluster meets all runs.
@@ -182,7 +183,7 @@ impl Run {
                 act().await;
                 let round = Moment::now().saturating_duration_since(start);
                 start = start.saturating_add(round);
-                // Half of the clients' request limit.
+                // Half of the clients' request timeout.
                 if round < PAUSE + self.ttl / 8 {
                     *lock(&self.healthy) += round;
                 }
@@ -200,7 +201,7 @@ impl Run {
                 // An undo that does not wait for the request overtakes it now.
                 self.network.settle().await;
             }
-            // One and a half request limits, which a renewed lease can survive.
+            // One and a half request timeouts, which a renewed lease can survive.
             Disturbance::Pause | Disturbance::Outage => sleep(self.ttl * 3 / 8).await,
             _ => return,
         }
@@ -213,8 +214,8 @@ impl Run {
             self.finish_jobs().await;
         }
         // A record that is written now, or by a request that was held until now, lasts for all of its time.
-        let limit = if self.case.plot.has_record() { LIMIT + self.jobs.keep } else { LIMIT };
-        join_all(self.keys().map(|checks| self.check_cleared(checks, limit))).await;
+        let max_wait = if self.case.plot.has_record() { STEP_TIMEOUT + self.jobs.keep } else { STEP_TIMEOUT };
+        join_all(self.keys().map(|checks| self.check_cleared(checks, max_wait))).await;
         let run = Arc::clone(&self);
         spawn_blocking(move || run.check_store()).await??;
         // This comes last, because a new grant could repair what the plot has left.
@@ -241,9 +242,9 @@ impl Run {
     }
 
     /// Checks that the rival gets this key, and that no holder or waiter is left then.
-    async fn check_cleared(&self, checks: &Checks, limit: Duration) {
+    async fn check_cleared(&self, checks: &Checks, max_wait: Duration) {
         let mut left = format!("the rival does not get {}", checks.name);
-        let cleared = timeout(limit, async {
+        let cleared = timeout(max_wait, async {
             while !self.rival_tries(checks, Mode::Exclusive).await {
                 sleep(PAUSE).await;
             }
@@ -256,7 +257,7 @@ impl Run {
             }
         });
         if cleared.await.is_err() {
-            checks.violated(format_args!("{limit:?} after the end, {left}"));
+            checks.violated(format_args!("{max_wait:?} after the end, {left}"));
         }
     }
 

@@ -116,8 +116,8 @@ impl Runner {
     }
 }
 
-/// Waits for up to half a second until the machine has time for another run. On an overloaded machine the requests would
-/// miss their limits, and the runs would leave their recorded course.
+/// Waits for up to half a second until the machine has time for another run. On an overloaded machine the requests
+/// would miss their limits, and the runs would leave their recorded course.
 async fn idle_core() -> io::Result<()> {
     let cores = thread::available_parallelism()?.get();
     for _ in 0..25 {

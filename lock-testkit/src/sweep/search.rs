@@ -16,7 +16,7 @@ use super::target::Target;
 use super::timeline::lock;
 
 /// How many of the millions of cases a sweep with a time limit keeps in memory. They last for hours.
-const MOST_CASES: usize = 100_000;
+const MAX_CASES: usize = 100_000;
 
 /// Which cases to play. By default these are all cases with one disturbance.
 #[derive(Clone, Debug)]
@@ -40,8 +40,8 @@ pub struct Sweep {
     pub disturbances: &'static [&'static str],
     /// No more cases start after this many have failed; 10 unless set.
     pub max_failures: usize,
-    /// How many cases run at the same time; 48 unless set. With more than two servers fewer run, because each client has
-    /// a proxy for each server.
+    /// How many cases run at the same time; 48 unless set. With more than two servers fewer run, because each client
+    /// has a proxy for each server.
     pub parallel: usize,
     /// Prints no progress; false unless set.
     pub is_quiet: bool,
@@ -278,9 +278,9 @@ impl Search<'_> {
                     self.next.extend(self.sweep.selects(&case).then_some((rank, case)));
                 }
             }
-            if self.sweep.time.is_some() && self.next.len() > 2 * MOST_CASES {
-                self.next.select_nth_unstable_by_key(MOST_CASES, |(rank, _)| *rank);
-                self.next.truncate(MOST_CASES);
+            if self.sweep.time.is_some() && self.next.len() > 2 * MAX_CASES {
+                self.next.select_nth_unstable_by_key(MAX_CASES, |(rank, _)| *rank);
+                self.next.truncate(MAX_CASES);
             }
         }
         None

@@ -32,10 +32,10 @@ fn endless_query(server: &PostgresServer) -> thread::JoinHandle<bool> {
     query
 }
 
-/// The processes that work in the data folder of a server.
-fn processes(folder: &Path) -> Vec<PathBuf> {
+/// The processes that work in the data directory of a server.
+fn processes(directory: &Path) -> Vec<PathBuf> {
     let all = fs::read_dir("/proc").unwrap().map(|process| process.unwrap().path());
-    let works_here = |process: &PathBuf| fs::read_link(process.join("cwd")).is_ok_and(|cwd| cwd.starts_with(folder));
+    let works_here = |process: &PathBuf| fs::read_link(process.join("cwd")).is_ok_and(|cwd| cwd.starts_with(directory));
     all.filter(works_here).collect()
 }
 
@@ -75,13 +75,13 @@ fn many_servers_start_at_once_and_are_independent() {
 }
 
 #[test]
-fn a_dropped_server_leaves_no_process_and_no_folder() {
+fn a_dropped_server_leaves_no_process_and_no_directory() {
     let server = PostgresServer::start().unwrap();
-    let folder = server.unix_socket().parent().unwrap().to_owned();
+    let directory = server.unix_socket().parent().unwrap().to_owned();
     let query = endless_query(&server);
-    assert!(processes(&folder).len() > 3);
+    assert!(processes(&directory).len() > 3);
     drop(server);
-    assert!(processes(&folder).is_empty() && !folder.exists());
+    assert!(processes(&directory).is_empty() && !directory.exists());
     assert!(!query.join().unwrap());
 }
 
@@ -102,15 +102,15 @@ fn a_server_ends_when_its_owner_is_killed() {
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
-    let folder: PathBuf = BufReader::new(owner.stdout.take().unwrap())
+    let directory: PathBuf = BufReader::new(owner.stdout.take().unwrap())
         .lines()
         .find_map(|line| line.unwrap().strip_prefix("server ").map(Into::into))
         .unwrap();
     // The thread that started the server has ended long ago. This must not end the server.
-    assert!(processes(&folder).len() > 3);
+    assert!(processes(&directory).len() > 3);
     owner.kill().unwrap();
     owner.wait().unwrap();
-    block_until("the server has ended with its owner", || processes(&folder).is_empty() && !folder.exists());
+    block_until("the server has ended with its owner", || processes(&directory).is_empty() && !directory.exists());
 }
 
 #[test]
@@ -151,7 +151,7 @@ fn a_server_that_was_shut_down_ends_connections_with_an_error_and_can_restart() 
 #[test]
 fn a_stopped_server_stops_its_connections_until_it_continues() {
     let server = PostgresServer::start().unwrap();
-    let folder = server.unix_socket().parent().unwrap().to_owned();
+    let directory = server.unix_socket().parent().unwrap().to_owned();
     let mut psql = Command::new("psql").arg(server.url()).stdin(Stdio::piped()).spawn().unwrap();
     let insert = "INSERT INTO a SELECT 1;\n";
     let mut input = psql.stdin.take().unwrap();
@@ -161,7 +161,7 @@ fn a_stopped_server_stops_its_connections_until_it_continues() {
     block_until("the connection writes", || count() == "1");
 
     server.stop().unwrap();
-    for process in processes(&folder) {
+    for process in processes(&directory) {
         let stat = fs::read_to_string(process.join("stat")).unwrap();
         assert!(stat.rsplit_once(") ").unwrap().1.starts_with('T'), "{stat}");
     }
@@ -175,7 +175,7 @@ fn a_stopped_server_stops_its_connections_until_it_continues() {
     drop(input);
     drop(server);
     psql.wait().unwrap();
-    assert!(processes(&folder).is_empty());
+    assert!(processes(&directory).is_empty());
 }
 
 #[test]

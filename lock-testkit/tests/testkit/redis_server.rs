@@ -58,13 +58,13 @@ fn many_servers_start_at_once_and_are_independent() {
 }
 
 #[test]
-fn a_dropped_server_leaves_no_process_no_zombie_and_no_folder() {
+fn a_dropped_server_leaves_no_process_no_zombie_and_no_directory() {
     let server = RedisServer::start().unwrap();
-    let (pid, folder) = (server.pid(), server.unix_socket().parent().unwrap().to_owned());
-    assert!(is_alive(pid) && folder.exists());
+    let (pid, directory) = (server.pid(), server.unix_socket().parent().unwrap().to_owned());
+    assert!(is_alive(pid) && directory.exists());
     drop(server);
     assert!(!Path::new(&format!("/proc/{pid}")).exists());
-    assert!(!folder.exists());
+    assert!(!directory.exists());
 }
 
 /// The test runs itself a second time as the owner, and kills that process.

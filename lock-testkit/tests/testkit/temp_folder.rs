@@ -1,4 +1,4 @@
-//! A killed process leaves no temporary folder behind.
+//! A killed process leaves no temporary directory behind.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -14,20 +14,20 @@ use lock_testkit::{EtcdCluster, PostgresServer, RedisServer, TempFolder, ZooKeep
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 
-fn entries(folder: &Path) -> Vec<PathBuf> {
-    let mut entries: Vec<_> = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
+fn entries(directory: &Path) -> Vec<PathBuf> {
+    let mut entries: Vec<_> = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()).collect();
     entries.sort();
     entries
 }
 
 #[test]
-fn a_dropped_folder_is_removed_with_its_content() {
-    let (kept, folder) = (TempFolder::new("hasp-kept-").unwrap(), TempFolder::new("hasp-a b-").unwrap());
-    let path = folder.path().to_owned();
+fn a_dropped_directory_is_removed_with_its_content() {
+    let (kept, directory) = (TempFolder::new("hasp-kept-").unwrap(), TempFolder::new("hasp-a b-").unwrap());
+    let path = directory.path().to_owned();
     assert!(path.file_name().unwrap().to_str().unwrap().starts_with("hasp-a b-"));
-    fs::create_dir(path.join("folder")).unwrap();
-    fs::write(path.join("folder/file"), "").unwrap();
-    drop(folder);
+    fs::create_dir(path.join("directory")).unwrap();
+    fs::write(path.join("directory/file"), "").unwrap();
+    drop(directory);
     assert!(!path.exists());
     assert!(kept.path().is_dir());
 }
@@ -35,7 +35,7 @@ fn a_dropped_folder_is_removed_with_its_content() {
 /// The test runs itself a second time as the owner. It kills that process with its whole process group, as a terminal
 /// or a CI system does.
 #[test]
-fn the_folders_of_all_servers_are_removed_when_their_owner_is_killed() {
+fn the_directories_of_all_servers_are_removed_when_their_owner_is_killed() {
     const OWNER: &str = "LOCK_TESTKIT_OWNER";
     if std::env::var_os(OWNER).is_some() {
         let _redis = RedisServer::start().unwrap();
@@ -55,7 +55,7 @@ fn the_folders_of_all_servers_are_removed_when_their_owner_is_killed() {
             .arg(std::env::current_exe().unwrap())
             .args([
                 "--exact",
-                "temp_folder::the_folders_of_all_servers_are_removed_when_their_owner_is_killed",
+                "temp_folder::the_directories_of_all_servers_are_removed_when_their_owner_is_killed",
                 "--nocapture",
             ])
             .env(OWNER, "1")
@@ -66,9 +66,9 @@ fn the_folders_of_all_servers_are_removed_when_their_owner_is_killed() {
             .unwrap();
         let mut lines = BufReader::new(owner.stdout.take().unwrap()).lines();
         assert!(lines.any(|line| line.unwrap() == "started"));
-        let folders = entries(temporary.path());
-        let names: Vec<_> = folders.iter().map(|path| path.file_name().unwrap().to_str().unwrap()).collect();
-        // One folder of PostgreSQL has the data that every new server starts with.
+        let directories = entries(temporary.path());
+        let names: Vec<_> = directories.iter().map(|path| path.file_name().unwrap().to_str().unwrap()).collect();
+        // One directory of PostgreSQL has the data that every new server starts with.
         let expected = ["hasp-etcd-", "hasp-postgres-", "hasp-postgres-", "hasp-redis-", "hasp-zookeeper-"];
         for (name, prefix) in names.iter().zip(expected) {
             assert!(name.starts_with(prefix), "{names:?}");
@@ -77,6 +77,6 @@ fn the_folders_of_all_servers_are_removed_when_their_owner_is_killed() {
 
         killpg(Pid::from_raw(owner.id().try_into().unwrap()), signal).unwrap();
         owner.wait().unwrap();
-        block_until("the folders are removed", || entries(temporary.path()).is_empty());
+        block_until("the directories are removed", || entries(temporary.path()).is_empty());
     }
 }

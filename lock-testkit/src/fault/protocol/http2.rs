@@ -146,7 +146,7 @@ impl Http2 {
             return Ok(());
         }
         let mut fields = self.hpack.decode(&block.bytes).map_err(|error| invalid(format!("HPACK: {error:?}")))?;
-        // The server would count this limit while a request is held, and then refuse it.
+        // This timeout would expire while a request is held, and the server would then refuse the request.
         fields.retain(|(name, _)| name != b"grpc-timeout");
         let has_ended = block.flags & END_STREAM != 0;
         let bytes = headers(block.stream, has_ended, &fields);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 /// How long a request may wait for its answer.
-const LIMIT: Duration = Duration::from_secs(10);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) fn get(addr: SocketAddr, path: &str) -> io::Result<Value> {
     json(&text(addr, path)?)
@@ -15,24 +15,24 @@ pub(super) fn get(addr: SocketAddr, path: &str) -> io::Result<Value> {
 
 /// The body of an answer, as text.
 pub(super) fn text(addr: SocketAddr, path: &str) -> io::Result<String> {
-    exchange(LIMIT, addr, &format!("GET {path} HTTP/1.0\r\nHost: etcd\r\n\r\n"))
+    exchange(REPLY_TIMEOUT, addr, &format!("GET {path} HTTP/1.0\r\nHost: etcd\r\n\r\n"))
 }
 
 pub(super) fn post(addr: SocketAddr, path: &str, request: &Value) -> io::Result<Value> {
-    post_within(LIMIT, addr, path, request)
+    post_within(REPLY_TIMEOUT, addr, path, request)
 }
 
-pub(super) fn post_within(limit: Duration, addr: SocketAddr, path: &str, request: &Value) -> io::Result<Value> {
+pub(super) fn post_within(reply_timeout: Duration, addr: SocketAddr, path: &str, request: &Value) -> io::Result<Value> {
     let body = request.to_string();
     let length = body.len();
     let request = format!("POST {path} HTTP/1.0\r\nHost: etcd\r\nContent-Length: {length}\r\n\r\n{body}");
-    json(&exchange(limit, addr, &request)?)
+    json(&exchange(reply_timeout, addr, &request)?)
 }
 
-fn exchange(limit: Duration, addr: SocketAddr, request: &str) -> io::Result<String> {
-    let mut stream = TcpStream::connect_timeout(&addr, limit)?;
-    stream.set_read_timeout(Some(limit))?;
-    stream.set_write_timeout(Some(limit))?;
+fn exchange(reply_timeout: Duration, addr: SocketAddr, request: &str) -> io::Result<String> {
+    let mut stream = TcpStream::connect_timeout(&addr, reply_timeout)?;
+    stream.set_read_timeout(Some(reply_timeout))?;
+    stream.set_write_timeout(Some(reply_timeout))?;
     stream.write_all(request.as_bytes())?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer)?;

@@ -8,7 +8,7 @@ use super::{EtcdCluster, EtcdMember, VARIABLE};
 
 /// A file with the data of an etcd.
 ///
-/// The tools are those in the folder of the program that `HASP_ETCD` names, or else those on PATH.
+/// The tools are those in the directory of the program that `HASP_ETCD` names, or else those on PATH.
 #[derive(Debug)]
 pub struct EtcdSnapshot {
     file: PathBuf,
@@ -26,36 +26,36 @@ impl EtcdSnapshot {
         Ok(Self { file: file.to_owned() })
     }
 
-    /// Starts a cluster of one member with this data, in `folder`, which must not exist. All such clusters have the
+    /// Starts a cluster of one member with this data, in `directory`, which must not exist. All such clusters have the
     /// same id.
     ///
     /// # Errors
     ///
     /// If the tool is missing or fails; otherwise as for [`EtcdCluster::start`].
-    pub fn restore(&self, folder: &Path) -> io::Result<EtcdCluster> {
+    pub fn restore(&self, directory: &Path) -> io::Result<EtcdCluster> {
         // etcd 3.4 has no `etcdutl`, and since 3.6 `etcdctl` cannot restore.
-        let program =
-            folders().find_map(|folder| ["etcdutl", "etcdctl"].iter().find_map(|tool| file_in(&folder, tool)));
+        let program = directories()
+            .find_map(|directory| ["etcdutl", "etcdctl"].iter().find_map(|tool| file_in(&directory, tool)));
         let mut restore = Command::new(program.ok_or_else(missing)?);
-        run(restore.args(["snapshot", "restore"]).arg(&self.file).arg("--data-dir").arg(folder))?;
+        run(restore.args(["snapshot", "restore"]).arg(&self.file).arg("--data-dir").arg(directory))?;
         // If a flag is given twice, etcd uses the second one.
-        EtcdCluster::builder().flag("data-dir", &folder.display().to_string()).start()
+        EtcdCluster::builder().flag("data-dir", &directory.display().to_string()).start()
     }
 }
 
 fn find(tool: &str) -> Option<PathBuf> {
-    folders().find_map(|folder| file_in(&folder, tool))
+    directories().find_map(|directory| file_in(&directory, tool))
 }
 
 /// Where the tools may be, the best place first.
-fn folders() -> impl Iterator<Item = PathBuf> {
+fn directories() -> impl Iterator<Item = PathBuf> {
     let named = env::var_os(VARIABLE).and_then(|etcd| Some(Path::new(&etcd).parent()?.to_owned()));
     let path: Vec<_> = env::split_paths(&env::var_os("PATH").unwrap_or_default()).collect();
     named.into_iter().chain(path)
 }
 
-fn file_in(folder: &Path, name: &str) -> Option<PathBuf> {
-    Some(folder.join(name)).filter(|file| file.is_file())
+fn file_in(directory: &Path, name: &str) -> Option<PathBuf> {
+    Some(directory.join(name)).filter(|file| file.is_file())
 }
 
 fn missing() -> io::Error {

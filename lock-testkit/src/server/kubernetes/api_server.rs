@@ -14,7 +14,7 @@ use crate::port::Port;
 use crate::server::{act, program, start};
 
 /// How long a server may take until it is ready, and a request until it is answered.
-const LIMIT: Duration = Duration::from_secs(120);
+const SERVER_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// One API server of a [`KubernetesCluster`](super::KubernetesCluster). Its ports stay the same while the cluster
 /// lives.
@@ -29,16 +29,16 @@ pub struct ApiServer {
 }
 
 impl ApiServer {
-    /// Reserves its ports, but does not start it. `authority` has signed its certificate.
+    /// Reserves its ports, but does not start it. `ca_certificate` verifies the server's certificate.
     pub(super) fn new(
         program: &Path,
         flags: Vec<String>,
-        authority: &str,
+        ca_certificate: &str,
         token: &str,
         log: PathBuf,
     ) -> io::Result<Self> {
         let port = Port::free()?;
-        let plain = PlainPort::start((Ipv4Addr::LOCALHOST, port.number()).into(), authority)?;
+        let plain = PlainPort::start((Ipv4Addr::LOCALHOST, port.number()).into(), ca_certificate)?;
         Ok(Self {
             process: Mutex::new(None),
             plain,
@@ -124,7 +124,7 @@ impl ApiServer {
         let mut command = Process::command(&self.program);
         command.args(&self.flags).arg(format!("--secure-port={}", self.port.number()));
         let is_ready = || ["/readyz", "/api/v1/namespaces/default"].iter().try_for_each(|path| self.get(path));
-        *process = Some(start::start(command, &self.log, LIMIT, is_ready)?);
+        *process = Some(start::start(command, &self.log, SERVER_TIMEOUT, is_ready)?);
         Ok(())
     }
 
@@ -135,7 +135,7 @@ impl ApiServer {
     /// With HTTP/1.0, the body of the answer is all that follows its head.
     pub(super) fn exchange(&self, method: &str, path: &str, format: &str, body: &str) -> io::Result<String> {
         let mut stream = TcpStream::connect(self.plain_addr())?;
-        stream.set_read_timeout(Some(LIMIT))?;
+        stream.set_read_timeout(Some(SERVER_TIMEOUT))?;
         let (token, length) = (&self.token, body.len());
         let head = format!("{method} {path} HTTP/1.0\r\nAuthorization: Bearer {token}\r\nContent-Length: {length}");
         stream.write_all(format!("{head}\r\nContent-Type: application/{format}\r\n\r\n{body}").as_bytes())?;

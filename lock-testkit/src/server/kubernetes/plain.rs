@@ -20,11 +20,11 @@ pub(super) struct PlainPort {
 }
 
 impl PlainPort {
-    /// `authority` has signed the server's certificate, and is in PEM.
-    pub(super) fn start(server: SocketAddr, authority: &str) -> io::Result<Self> {
+    /// `ca_certificate` verifies the server's certificate, and is in PEM.
+    pub(super) fn start(server: SocketAddr, ca_certificate: &str) -> io::Result<Self> {
         let mut roots = RootCertStore::empty();
-        let authority = CertificateDer::from_pem_slice(authority.as_bytes()).map_err(io::Error::other)?;
-        roots.add(authority).map_err(io::Error::other)?;
+        let ca_certificate = CertificateDer::from_pem_slice(ca_certificate.as_bytes()).map_err(io::Error::other)?;
+        roots.add(ca_certificate).map_err(io::Error::other)?;
         #[allow(deprecated, reason = "newer rustls prefers aws-lc, but the feature `tls` has ring")]
         let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
         let config = config.with_safe_default_protocol_versions().map_err(io::Error::other)?;

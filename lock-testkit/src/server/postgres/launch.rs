@@ -9,7 +9,7 @@ use crate::Process;
 use crate::server::start::start;
 
 /// How long a server may take until it accepts connections, also if it has to recover from a crash.
-const START_LIMIT: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The program to run.
 pub(super) struct Program {
@@ -17,20 +17,20 @@ pub(super) struct Program {
     pub(super) environment: Vec<(OsString, OsString)>,
 }
 
-/// Starts the program in its folder, and waits until it accepts connections. If the port is in use, the error is
+/// Starts the program in its directory, and waits until it accepts connections. If the port is in use, the error is
 /// `AddrInUse`. No process of an earlier start may be left.
-pub(super) fn run(program: &Program, folder: &Path) -> io::Result<Process> {
+pub(super) fn run(program: &Program, directory: &Path) -> io::Result<Process> {
     // A killed server leaves this file. If another process of the same user had the pid in it by now, the server would
     // refuse to start.
-    let state = data_path(folder).join("postmaster.pid");
+    let state = data_path(directory).join("postmaster.pid");
     if let Err(error) = fs::remove_file(&state)
         && error.kind() != io::ErrorKind::NotFound
     {
         return Err(error);
     }
     let mut command = command(&program.path);
-    command.arg("-D").arg(data_path(folder)).envs(program.environment.iter().cloned()).current_dir(folder);
-    start(command, &log_path(folder), START_LIMIT, || {
+    command.arg("-D").arg(data_path(directory)).envs(program.environment.iter().cloned()).current_dir(directory);
+    start(command, &log_path(directory), START_TIMEOUT, || {
         // The server writes its state into the eighth line. `pg_ctl` waits in the same way.
         let state = fs::read_to_string(&state)?;
         let is_ready = state.lines().nth(7).is_some_and(|state| state.trim() == "ready");
@@ -38,6 +38,6 @@ pub(super) fn run(program: &Program, folder: &Path) -> io::Result<Process> {
     })
 }
 
-pub(super) fn log_path(folder: &Path) -> PathBuf {
-    folder.join("postgres.log")
+pub(super) fn log_path(directory: &Path) -> PathBuf {
+    directory.join("postgres.log")
 }

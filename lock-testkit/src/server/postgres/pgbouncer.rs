@@ -14,13 +14,13 @@ use crate::server::{act, program};
 use crate::{Process, TempFolder};
 
 /// How long it may take until it answers; it usually takes some milliseconds.
-const START_LIMIT: Duration = Duration::from_secs(30);
+const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The settings with which the pooler accepts more than a new installation.
 const CONCESSIONS: &str = "max_client_conn = 1000\nignore_startup_parameters = extra_float_digits\n";
 
-/// A private `PgBouncer` in front of a [`PostgresServer`], with a reserved port and a temporary folder. Dropping it
-/// kills the pooler and removes the folder. The same happens when this process is killed.
+/// A private `PgBouncer` in front of a [`PostgresServer`], with a reserved port and a temporary directory. Dropping it
+/// kills the pooler and removes the directory. The same happens when this process is killed.
 ///
 /// By default it is in transaction mode: a connection to the server belongs to a client only during a transaction. So
 /// the transactions of one client run on several connections, and everything that needs a session fails, such as
@@ -42,10 +42,10 @@ const CONCESSIONS: &str = "max_client_conn = 1000\nignore_startup_parameters = e
 /// # Ok::<(), std::io::Error>(())
 /// ```
 pub struct PgBouncer {
-    // Dropped before the folder, so that the process has ended when it is removed.
+    // Dropped before the directory, so that the process has ended when it is removed.
     process: Mutex<Process>,
     program: PathBuf,
-    folder: TempFolder,
+    directory: TempFolder,
     port: Port,
     /// The server's URL.
     server: String,
@@ -98,7 +98,7 @@ impl PgBouncer {
     ///
     /// The pooler's error; no reply within 10 s.
     pub fn command(&self, command: &str) -> io::Result<Rows> {
-        console(self.folder.path(), self.port(), command)
+        console(self.directory.path(), self.port(), command)
     }
 
     /// Kills the pooler with SIGKILL, and returns when its process has ended.
@@ -140,7 +140,7 @@ impl PgBouncer {
         act::log(self.port(), "is restarted");
         let mut process = self.process();
         process.kill()?;
-        *process = run(&self.program, self.folder.path(), self.port())?;
+        *process = run(&self.program, self.directory.path(), self.port())?;
         Ok(())
     }
 
@@ -197,22 +197,25 @@ impl PgBouncerBuilder<'_> {
         const PORTS_TRIED: usize = 20;
 
         let program = find_program()?;
-        let folder = TempFolder::new("hasp-pgbouncer-")?;
-        give(folder.path())?;
+        let directory = TempFolder::new("hasp-pgbouncer-")?;
+        give(directory.path())?;
         let password = self.server.password().unwrap_or_default();
-        fs::write(folder.path().join("users"), format!("\"{NAME}\" \"{}\"\n", password.replace('"', "\"\"")))?;
+        fs::write(directory.path().join("users"), format!("\"{NAME}\" \"{}\"\n", password.replace('"', "\"\"")))?;
         // The testkit uses the Unix socket.
         let login = if password.is_empty() { "trust" } else { "scram-sha-256" };
-        fs::write(folder.path().join("logins"), format!("local all all trust\nhost all all 127.0.0.1/32 {login}\n"))?;
+        fs::write(
+            directory.path().join("logins"),
+            format!("local all all trust\nhost all all 127.0.0.1/32 {login}\n"),
+        )?;
         let mut tries = 0;
         loop {
             tries += 1;
             let port = Port::free()?;
-            fs::write(config_path(folder.path()), self.config_file(folder.path(), port.number()))?;
-            match run(&program, folder.path(), port.number()) {
+            fs::write(config_path(directory.path()), self.config_file(directory.path(), port.number()))?;
+            match run(&program, directory.path(), port.number()) {
                 Ok(process) => {
                     let (process, server, server_addr) = (Mutex::new(process), self.server.url(), self.server.addr());
-                    return Ok(PgBouncer { process, program, folder, port, server, server_addr });
+                    return Ok(PgBouncer { process, program, directory, port, server, server_addr });
                 }
                 Err(error) if error.kind() == io::ErrorKind::AddrInUse && tries < PORTS_TRIED => {}
                 Err(error) => return Err(error),
@@ -220,12 +223,12 @@ impl PgBouncerBuilder<'_> {
         }
     }
 
-    fn config_file(&self, folder: &Path, port: u16) -> String {
-        let (server, folder) = (self.server.port(), folder.display());
+    fn config_file(&self, directory: &Path, port: u16) -> String {
+        let (server, directory) = (self.server.port(), directory.display());
         format!(
             "[databases]\n{NAME} = host=127.0.0.1 port={server}\n\
-             [pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir = {folder}\n\
-             auth_type = hba\nauth_hba_file = {folder}/logins\nauth_file = {folder}/users\nadmin_users = {NAME}\n\
+             [pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir = {directory}\n\
+             auth_type = hba\nauth_hba_file = {directory}/logins\nauth_file = {directory}/users\nadmin_users = {NAME}\n\
              {}{}",
             self.concessions, self.config
         )
@@ -233,24 +236,24 @@ impl PgBouncerBuilder<'_> {
 }
 
 fn find_program() -> io::Result<PathBuf> {
-    // Debian installs it here, and the path of an ordinary user lacks this folder.
+    // Debian installs it here, and the path of an ordinary user lacks this directory.
     let mut path = env::var_os("PATH").unwrap_or_default();
     path.push(":/usr/sbin");
     program::find("pgbouncer", "HASP_PGBOUNCER", "pgbouncer", env::var_os("HASP_PGBOUNCER"), Some(path))
 }
 
-/// Starts the program in its folder, and waits until it answers. If the port is in use, the error is `AddrInUse`.
-fn run(program: &Path, folder: &Path, port: u16) -> io::Result<Process> {
+/// Starts the program in its directory, and waits until it answers. If the port is in use, the error is `AddrInUse`.
+fn run(program: &Path, directory: &Path, port: u16) -> io::Result<Process> {
     let mut command = command(program);
-    command.arg(config_path(folder)).current_dir(folder);
-    start(command, &folder.join("pgbouncer.log"), START_LIMIT, || console(folder, port, "SHOW VERSION"))
+    command.arg(config_path(directory)).current_dir(directory);
+    start(command, &directory.join("pgbouncer.log"), START_TIMEOUT, || console(directory, port, "SHOW VERSION"))
 }
 
 /// Runs a command of the console, which is a database of its own.
-fn console(folder: &Path, port: u16, command: &str) -> io::Result<Rows> {
-    session::query(&session::socket(folder, port), "pgbouncer", command)
+fn console(directory: &Path, port: u16, command: &str) -> io::Result<Rows> {
+    session::query(&session::socket(directory, port), "pgbouncer", command)
 }
 
-fn config_path(folder: &Path) -> PathBuf {
-    folder.join("pgbouncer.ini")
+fn config_path(directory: &Path) -> PathBuf {
+    directory.join("pgbouncer.ini")
 }

@@ -1,4 +1,5 @@
-//! Signals to all processes of a server: the main process, and those that it starts. They all work in the data folder.
+//! Signals to all processes of a server: the main process, and those that it starts. They all work in the data
+//! directory.
 
 use std::path::Path;
 use std::time::Duration;
@@ -7,7 +8,7 @@ use std::{fs, io, thread};
 use lock_core::Moment;
 
 use crate::Process;
-use crate::server::process::{SIGNAL_LIMIT, is_stopped};
+use crate::server::process::{SIGNAL_TIMEOUT, is_stopped};
 use crate::system::{Signal, send};
 
 /// Stops all processes with SIGSTOP, and returns when they are stopped.
@@ -37,7 +38,7 @@ pub(super) fn kill(main: &Process, data: &Path) -> io::Result<()> {
 
 /// Sends a signal to all processes except the main one, until a condition on them is true.
 fn signal_until(signal: Signal, main: &Process, data: &Path, is_done: impl Fn(&[u32]) -> bool) -> io::Result<()> {
-    let limit = Moment::now().saturating_add(SIGNAL_LIMIT);
+    let deadline = Moment::now().saturating_add(SIGNAL_TIMEOUT);
     loop {
         let others = others(main, data)?;
         for process in &others {
@@ -46,7 +47,7 @@ fn signal_until(signal: Signal, main: &Process, data: &Path, is_done: impl Fn(&[
         if is_done(&others) {
             return Ok(());
         }
-        if limit.remaining().is_zero() {
+        if deadline.remaining().is_zero() {
             let message = format!("{signal:?} had no effect on the server's processes {others:?} within 10 s");
             return Err(io::Error::new(io::ErrorKind::TimedOut, message));
         }
@@ -61,7 +62,7 @@ fn others(main: &Process, data: &Path) -> io::Result<Vec<u32>> {
         let process = process?;
         let Some(pid) = process.file_name().to_str().and_then(|name| name.parse::<u32>().ok()) else { continue };
         // The link of another user's process, or of one that has ended, cannot be read.
-        if pid != main.pid() && fs::read_link(process.path().join("cwd")).is_ok_and(|folder| folder == data) {
+        if pid != main.pid() && fs::read_link(process.path().join("cwd")).is_ok_and(|directory| directory == data) {
             others.push(pid);
         }
     }

@@ -5,19 +5,19 @@ use std::{env, fs, io};
 
 use crate::{Process, system};
 
-/// The environment variable with the folder of the programs.
+/// The environment variable with the directory of the programs.
 const VARIABLE: &str = "HASP_POSTGRES_BIN";
 
 /// The user that runs the servers if this process is root, because postgres refuses to run as root. Its id is the same
 /// on every Linux.
 const NOBODY: u32 = 65_534;
 
-/// The folder of initdb, postgres and the other programs of a server.
+/// The directory of initdb, postgres and the other programs of a server.
 #[derive(Clone, Debug)]
 pub(super) struct Programs(PathBuf);
 
 impl Programs {
-    /// The folder in the variable, that of Debian's newest version, or the first one on the path.
+    /// The directory in the variable, that of Debian's newest version, or the first one on the path.
     pub(super) fn find() -> io::Result<Self> {
         system::require_linux()?;
         Self::find_in(env::var_os(VARIABLE), Path::new("/usr/lib/postgresql"), env::var_os("PATH"))
@@ -25,14 +25,15 @@ impl Programs {
 
     fn find_in(named: Option<OsString>, debian: &Path, path: Option<OsString>) -> io::Result<Self> {
         let missing = |message: String| io::Error::new(io::ErrorKind::NotFound, message);
-        let has_server = |folder: &PathBuf| folder.join("initdb").is_file() && folder.join("postgres").is_file();
+        let has_server =
+            |directory: &PathBuf| directory.join("initdb").is_file() && directory.join("postgres").is_file();
         if let Some(named) = named.map(PathBuf::from) {
             if has_server(&named) {
                 return Ok(Self(named));
             }
             let named = named.display();
             return Err(missing(format!(
-                "{VARIABLE} is `{named}`, which is not a folder with initdb and postgres; set it to the folder of the \
+                "{VARIABLE} is `{named}`, which is not a directory with initdb and postgres; set it to the directory of the \
                  server's programs, or unset it"
             )));
         }
@@ -44,7 +45,7 @@ impl Programs {
             .ok_or_else(|| {
                 missing(format!(
                     "postgres is neither in {}/VERSION/bin nor on PATH; run `./x setup`, install Debian's package \
-                     postgresql, or set {VARIABLE} to the folder of its programs",
+                     postgresql, or set {VARIABLE} to the directory of its programs",
                     debian.display()
                 ))
             })
@@ -67,7 +68,7 @@ pub(super) fn command(program: impl AsRef<OsStr>) -> Command {
     Process::command_as(if system::is_root() { &user } else { &[] }, program)
 }
 
-/// Gives a folder or file to the user of the servers.
+/// Gives a directory or file to the user of the servers.
 pub(super) fn give(path: &Path) -> io::Result<()> {
     if system::is_root() {
         system::set_owner(path, NOBODY)?;
@@ -93,18 +94,18 @@ mod tests {
         assert_eq!(
             nowhere.to_string(),
             "postgres is neither in /nowhere/VERSION/bin nor on PATH; run `./x setup`, install Debian's package \
-             postgresql, or set HASP_POSTGRES_BIN to the folder of its programs"
+             postgresql, or set HASP_POSTGRES_BIN to the directory of its programs"
         );
         let misnamed = Programs::find_in(Some("/nowhere".into()), Path::new("/"), None).unwrap_err();
-        assert!(misnamed.to_string().contains("`/nowhere`, which is not a folder with initdb"), "{misnamed}");
+        assert!(misnamed.to_string().contains("`/nowhere`, which is not a directory with initdb"), "{misnamed}");
     }
 
     #[test]
     fn the_newest_version_is_used() {
-        let folder = TempFolder::new("hasp-versions-").unwrap();
+        let directory = TempFolder::new("hasp-versions-").unwrap();
         for version in ["9", "15", "16", "common"] {
-            fs::create_dir(folder.path().join(version)).unwrap();
+            fs::create_dir(directory.path().join(version)).unwrap();
         }
-        assert_eq!(newest_version(folder.path()), Some(folder.path().join("16/bin")));
+        assert_eq!(newest_version(directory.path()), Some(directory.path().join("16/bin")));
     }
 }

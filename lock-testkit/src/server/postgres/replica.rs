@@ -12,7 +12,7 @@ use super::session::{self, NAME};
 use crate::fault::Proxy;
 
 /// How long a new replica may take until it receives the changes of its primary.
-const STREAM_LIMIT: Duration = Duration::from_secs(60);
+const STREAM_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The server that a replica follows.
 #[derive(Clone, Debug)]
@@ -22,16 +22,16 @@ pub(super) struct Primary {
 }
 
 impl Primary {
-    /// Copies the data into the folder of a new replica. Returns the connection through which the replica follows, and
-    /// the configuration for it.
-    pub(super) fn copy(&self, programs: &Programs, folder: &Path) -> io::Result<(Proxy, String)> {
-        let data = data_path(folder);
+    /// Copies the data into the directory of a new replica. Returns the connection through which the replica follows,
+    /// and the configuration for it.
+    pub(super) fn copy(&self, programs: &Programs, directory: &Path) -> io::Result<(Proxy, String)> {
+        let data = data_path(directory);
         let mut copy = programs.command("pg_basebackup");
         copy.args(["--no-sync", "--checkpoint=fast", "--username", NAME, "--host"])
-            .arg(self.socket.parent().expect("a socket is in a folder"))
+            .arg(self.socket.parent().expect("a socket is in a directory"))
             .args(["--port", &self.addr.port().to_string(), "--pgdata"])
             .arg(&data);
-        finish(copy.current_dir(folder))?;
+        finish(copy.current_dir(directory))?;
         // What ALTER SYSTEM has set on the primary is not for the replica.
         fs::write(data.join("postgresql.auto.conf"), "")?;
         File::create(data.join("standby.signal"))?;
@@ -54,9 +54,9 @@ impl Primary {
             "SELECT 1 FROM pg_stat_replication
              WHERE application_name = '{name}' AND state = 'streaming' AND sync_state = '{state}'"
         );
-        let limit = Moment::now().saturating_add(STREAM_LIMIT);
+        let deadline = Moment::now().saturating_add(STREAM_TIMEOUT);
         while self.query(&sql)?.is_empty() {
-            if limit.remaining().is_zero() {
+            if deadline.remaining().is_zero() {
                 let message = "the new replica does not receive the changes of its primary within 60 s";
                 return Err(io::Error::new(io::ErrorKind::TimedOut, message));
             }

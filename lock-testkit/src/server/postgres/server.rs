@@ -18,15 +18,15 @@ use crate::server::url::percent_encoded;
 use crate::system::Signal;
 use crate::{Process, TempFolder};
 
-/// A private `PostgreSQL` server on 127.0.0.1, with a reserved port and a temporary folder. Dropping it kills the
-/// server and removes the folder. The same happens when this process is killed.
+/// A private `PostgreSQL` server on 127.0.0.1, with a reserved port and a temporary directory. Dropping it kills the
+/// server and removes the directory. The same happens when this process is killed.
 ///
 /// The superuser `hasp` and its database `hasp` need no password. The server does not wait until data is on disk, so a
 /// killed server loses nothing, but a power failure could lose data. All methods are synchronous and short, so sync and
 /// async tests may call them.
 ///
-/// The programs are those in the folder that the variable `HASP_POSTGRES_BIN` names, or those of the newest version in
-/// Debian's `/usr/lib/postgresql`, or those on PATH. If this process is root, the server runs as the user `nobody`,
+/// The programs are those in the directory that the variable `HASP_POSTGRES_BIN` names, or those of the newest version
+/// in Debian's `/usr/lib/postgresql`, or those on PATH. If this process is root, the server runs as the user `nobody`,
 /// because postgres refuses to run as root. That user must be able to enter the system's directory for temporary files.
 /// It needs Linux.
 ///
@@ -45,10 +45,10 @@ use crate::{Process, TempFolder};
 /// # Ok::<(), std::io::Error>(())
 /// ```
 pub struct PostgresServer {
-    // Dropped before the folder, so that the server has ended when it is removed.
+    // Dropped before the directory, so that the server has ended when it is removed.
     process: Mutex<Process>,
     program: Program,
-    folder: TempFolder,
+    directory: TempFolder,
     port: Port,
     password: Option<String>,
     has_tls: bool,
@@ -112,10 +112,10 @@ impl PostgresServer {
         self.has_tls.then(|| self.url() + "?sslmode=require")
     }
 
-    /// The path of the server's Unix socket. Clients such as `psql` take its folder as the host.
+    /// The path of the server's Unix socket. Clients such as `psql` take its directory as the host.
     #[must_use]
     pub fn unix_socket(&self) -> PathBuf {
-        session::socket(self.folder.path(), self.port())
+        session::socket(self.directory.path(), self.port())
     }
 
     /// The process id of the server's main process. It changes with each [`restart`](PostgresServer::restart).
@@ -191,7 +191,7 @@ impl PostgresServer {
         act::log(self.port(), "is restarted");
         let mut process = self.process();
         processes::kill(&process, &self.data())?;
-        *process = run(&self.program, self.folder.path())?;
+        *process = run(&self.program, self.directory.path())?;
         Ok(())
     }
 
@@ -225,7 +225,7 @@ impl PostgresServer {
     ///
     /// If the log cannot be read.
     pub fn log(&self) -> io::Result<String> {
-        fs::read_to_string(log_path(self.folder.path()))
+        fs::read_to_string(log_path(self.directory.path()))
     }
 
     /// The password of the user `hasp`.
@@ -234,7 +234,7 @@ impl PostgresServer {
     }
 
     fn data(&self) -> PathBuf {
-        data_path(self.folder.path())
+        data_path(self.directory.path())
     }
 
     fn process(&self) -> MutexGuard<'_, Process> {
@@ -326,32 +326,32 @@ impl PostgresServerBuilder {
     /// As for [`PostgresServer::start`].
     pub fn start(mut self) -> io::Result<PostgresServer> {
         let programs = Programs::find()?;
-        let folder = cluster::folder()?;
+        let directory = cluster::directory()?;
         let link = match &self.primary {
             Some(primary) => {
-                let (link, config) = primary.copy(&programs, folder.path())?;
+                let (link, config) = primary.copy(&programs, directory.path())?;
                 self.config.push_str(&config);
                 Some(link)
             }
             None => {
-                cluster::create(&programs, folder.path())?;
+                cluster::create(&programs, directory.path())?;
                 None
             }
         };
         if let Some(tls) = &self.tls {
-            self.config.push_str(&tls.install(folder.path())?);
+            self.config.push_str(&tls.install(directory.path())?);
         }
         let program = Program { path: programs.path("postgres"), environment: self.environment };
-        let (process, port) = start(&program, folder.path(), &self.config)?;
+        let (process, port) = start(&program, directory.path(), &self.config)?;
         let (process, has_tls) = (Mutex::new(process), self.tls.is_some());
-        let server = PostgresServer { process, program, folder, port, password: self.password, has_tls, link };
+        let server = PostgresServer { process, program, directory, port, password: self.password, has_tls, link };
         if let (Some(primary), Some(link)) = (&self.primary, &server.link) {
             primary.await_replica(link, self.is_synchronous)?;
         }
         // A replica has the users of its primary.
         if let (Some(password), None) = (&server.password, &server.link) {
             server.query(&format!("ALTER ROLE {NAME} PASSWORD '{}'", password.replace('\'', "''")))?;
-            cluster::require_passwords(server.folder.path())?;
+            cluster::require_passwords(server.directory.path())?;
             server.query("SELECT pg_reload_conf()")?;
         }
         Ok(server)
@@ -368,15 +368,15 @@ impl fmt::Debug for PostgresServerBuilder {
 }
 
 /// Starts the program on a free port.
-fn start(program: &Program, folder: &Path, config: &str) -> io::Result<(Process, Port)> {
+fn start(program: &Program, directory: &Path, config: &str) -> io::Result<(Process, Port)> {
     const PORTS_TRIED: usize = 20;
 
     let mut tries = 0;
     loop {
         tries += 1;
         let port = Port::free()?;
-        cluster::configure(folder, port.number(), config)?;
-        match run(program, folder) {
+        cluster::configure(directory, port.number(), config)?;
+        match run(program, directory) {
             Ok(process) => return Ok((process, port)),
             Err(error) if error.kind() == io::ErrorKind::AddrInUse && tries < PORTS_TRIED => {}
             Err(error) => return Err(error),

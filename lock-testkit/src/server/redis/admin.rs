@@ -15,7 +15,7 @@ use crate::system::{self, UnixStream};
 pub(super) const USER: &str = "testkit";
 
 /// How long an admin command may wait for its reply.
-const REPLY_LIMIT: Duration = Duration::from_secs(10);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The testkit's own access to a private server. It uses the Unix socket and a separate user, so it works whatever a
 /// test does to other users and connections.
@@ -86,8 +86,8 @@ pub(super) struct Connection {
 impl Connection {
     fn open(socket: &Path) -> io::Result<Self> {
         let stream = system::connect(socket)?;
-        stream.set_read_timeout(Some(REPLY_LIMIT))?;
-        stream.set_write_timeout(Some(REPLY_LIMIT))?;
+        stream.set_read_timeout(Some(REPLY_TIMEOUT))?;
+        stream.set_write_timeout(Some(REPLY_TIMEOUT))?;
         Ok(Self { stream, received: BytesMut::new() })
     }
 
@@ -99,7 +99,7 @@ impl Connection {
         redis::parse_redis_value(&frame)?.extract_error()
     }
 
-    /// Waits for the next frame; without a limit after [`remove_read_limit`](Connection::remove_read_limit).
+    /// Waits for the next frame; without a timeout after [`remove_read_timeout`](Connection::remove_read_timeout).
     pub(super) fn next_frame(&mut self) -> io::Result<Bytes> {
         loop {
             if let Some(frame) = resp::split_frame(&mut self.received)? {
@@ -115,7 +115,7 @@ impl Connection {
         }
     }
 
-    pub(super) fn remove_read_limit(&self) -> io::Result<()> {
+    pub(super) fn remove_read_timeout(&self) -> io::Result<()> {
         self.stream.set_read_timeout(None)
     }
 

@@ -15,7 +15,7 @@ const SLOTS: u16 = 16_384;
 const MASTERS: u16 = 3;
 
 /// How long the nodes may take to agree. They need two seconds, because a new master refuses writes for so long.
-const SETTLE_LIMIT: Duration = Duration::from_secs(60);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A private Redis Cluster with three masters and one replica for each. All slots are assigned. The nodes are
 /// [`RedisServer`]s, so a test can kill, stop and restart each of them. A restarted node rejoins the cluster.
@@ -188,11 +188,12 @@ impl RedisCluster {
 
     /// Waits until `condition` is true on every node.
     fn settle(&self, what: &str, condition: impl Fn(&RedisServer) -> RedisResult<bool>) -> io::Result<()> {
-        let limit = Moment::now().saturating_add(SETTLE_LIMIT);
+        let deadline = Moment::now().saturating_add(SETTLE_TIMEOUT);
         for node in self.iter() {
             while !condition(node).map_err(io::Error::other)? {
-                if limit.remaining().is_zero() {
-                    let message = format!("not within {SETTLE_LIMIT:?}: {what}; the log of {node:?}:\n{}", node.log()?);
+                if deadline.remaining().is_zero() {
+                    let message =
+                        format!("not within {SETTLE_TIMEOUT:?}: {what}; the log of {node:?}:\n{}", node.log()?);
                     return Err(io::Error::new(io::ErrorKind::TimedOut, message));
                 }
                 thread::sleep(Duration::from_millis(25));
@@ -250,7 +251,7 @@ impl RedisClusterBuilder {
     }
 
     /// Uses TLS between the nodes and with clients, with this certificate and its key, both in PEM. `certificate` must
-    /// also contain the authority's certificate after the server's, because the nodes verify each other.
+    /// also contain the CA certificate after the server's, because the nodes verify each other.
     pub fn tls(self, certificate: &str, key: &str) -> Self {
         Self(self.0.tls(certificate, key).config("tls-cluster", "yes").config("tls-replication", "yes"))
     }

@@ -32,25 +32,25 @@ pub(super) fn find_program(named: Option<OsString>, path: Option<OsString>) -> i
 }
 
 /// How long a server may take until it answers PING, also if it has to load data.
-const START_LIMIT: Duration = Duration::from_secs(30);
+const START_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Starts the program in its folder, and waits until it answers PING. If a port is in use, the error is `AddrInUse`.
-pub(super) fn run(program: &Program, folder: &Path, admin: &AdminClient) -> io::Result<Process> {
+/// Starts the program in its directory, and waits until it answers PING. If a port is in use, the error is `AddrInUse`.
+pub(super) fn run(program: &Program, directory: &Path, admin: &AdminClient) -> io::Result<Process> {
     let mut command = Process::command(&program.path);
-    command.arg(config_path(folder)).envs(program.environment.iter().cloned()).current_dir(folder);
+    command.arg(config_path(directory)).envs(program.environment.iter().cloned()).current_dir(directory);
     if let Role::Sentinel = program.role {
         command.arg("--sentinel");
     }
     admin.reset_count();
-    start(command, &log_path(folder), START_LIMIT, || admin.command::<String>(&["PING"]).map_err(io::Error::other))
+    start(command, &log_path(directory), START_TIMEOUT, || admin.command::<String>(&["PING"]).map_err(io::Error::other))
 }
 
-pub(super) fn config_path(folder: &Path) -> PathBuf {
-    folder.join("redis.conf")
+pub(super) fn config_path(directory: &Path) -> PathBuf {
+    directory.join("redis.conf")
 }
 
-pub(super) fn log_path(folder: &Path) -> PathBuf {
-    folder.join("redis.log")
+pub(super) fn log_path(directory: &Path) -> PathBuf {
+    directory.join("redis.log")
 }
 
 #[cfg(test)]

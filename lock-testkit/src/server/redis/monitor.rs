@@ -14,7 +14,7 @@ use super::admin::{AdminClient, CloseOnDrop, Connection};
 const KEPT: usize = 100_000;
 
 /// How long the server may take to report a command that it has answered.
-const ECHO_LIMIT: Duration = Duration::from_secs(10);
+const ECHO_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Records the commands of all clients of a private server in the order of their execution, with Redis's MONITOR.
 ///
@@ -42,7 +42,7 @@ pub struct Monitor {
 impl Monitor {
     pub(super) fn start(admin: Arc<AdminClient>) -> RedisResult<Self> {
         let connection = admin.connection_after(&["MONITOR"])?;
-        connection.remove_read_limit()?;
+        connection.remove_read_timeout()?;
         let close_on_drop = connection.close_on_drop()?;
         let record = Arc::new(Record::default());
         let writer = Arc::clone(&record);
@@ -142,16 +142,16 @@ impl Record {
 
     /// Waits until a command with the argument `mark` is recorded.
     fn lock_after(&self, mark: &str) -> io::Result<MutexGuard<'_, RecordState>> {
-        let limit = Moment::now().saturating_add(ECHO_LIMIT);
+        let deadline = Moment::now().saturating_add(ECHO_TIMEOUT);
         let mut state = self.lock();
         while !state.lines.iter().rev().any(|line| line.arguments.iter().any(|argument| argument == mark)) {
             if let Some(kind) = state.ended {
                 return Err(io::Error::new(kind, "the monitored Redis server has ended; start another monitor"));
             }
-            if limit.remaining().is_zero() {
+            if deadline.remaining().is_zero() {
                 return Err(io::Error::new(io::ErrorKind::TimedOut, "MONITOR did not report a command within 10 s"));
             }
-            state = self.grown.wait_timeout(state, limit.remaining()).unwrap_or_else(PoisonError::into_inner).0;
+            state = self.grown.wait_timeout(state, deadline.remaining()).unwrap_or_else(PoisonError::into_inner).0;
         }
         Ok(state)
     }

@@ -8,7 +8,7 @@ use super::nodes::{DOWN_AFTER, NEVER, logs, start_all};
 use super::server::{RedisServer, RedisServerBuilder};
 
 /// How long the sentinels may take to find each other, and to start a failover.
-const SETTLE_LIMIT: Duration = Duration::from_secs(60);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Timings in milliseconds that the sentinels use until they have found each other. Sentinels have no configuration
 /// options for them. By default they would announce themselves every two seconds, and ask the master for its replicas
@@ -112,8 +112,16 @@ impl RedisSentinel {
     /// If such a sentinel does not answer.
     pub fn set_automatic_failover(&self, is_automatic: bool) -> RedisResult<()> {
         // The sentinels repeat only an automatic failover, so they must not give up a requested one that is slow.
-        let (down_after, limit) = if is_automatic { (DOWN_AFTER, "3000") } else { (NEVER, NEVER) };
-        let set = ["SENTINEL", "SET", Self::NAME, "down-after-milliseconds", down_after, "failover-timeout", limit];
+        let (down_after, failover_timeout) = if is_automatic { (DOWN_AFTER, "3000") } else { (NEVER, NEVER) };
+        let set = [
+            "SENTINEL",
+            "SET",
+            Self::NAME,
+            "down-after-milliseconds",
+            down_after,
+            "failover-timeout",
+            failover_timeout,
+        ];
         self.sentinels.iter().filter(|sentinel| sentinel.is_awake()).try_for_each(|sentinel| sentinel.command(&set))
     }
 
@@ -168,7 +176,7 @@ impl RedisSentinelBuilder {
     }
 
     /// Uses TLS between all five processes and with clients, with this certificate and its key, both in PEM.
-    /// `certificate` must also contain the authority's certificate after the server's, because the processes verify
+    /// `certificate` must also contain the CA certificate after the server's, because the processes verify
     /// each other.
     pub fn tls(mut self, certificate: &str, key: &str) -> Self {
         self.server = self.server.tls(certificate, key).config("tls-replication", "yes");
@@ -232,10 +240,10 @@ impl Drop for RedisSentinel {
 }
 
 fn settle(node: &RedisServer, what: &str, condition: impl Fn() -> RedisResult<bool>) -> io::Result<()> {
-    let limit = Moment::now().saturating_add(SETTLE_LIMIT);
+    let deadline = Moment::now().saturating_add(SETTLE_TIMEOUT);
     while !condition().map_err(io::Error::other)? {
-        if limit.remaining().is_zero() {
-            let message = format!("not within {SETTLE_LIMIT:?}: {what}; the log of {node:?}:\n{}", node.log()?);
+        if deadline.remaining().is_zero() {
+            let message = format!("not within {SETTLE_TIMEOUT:?}: {what}; the log of {node:?}:\n{}", node.log()?);
             return Err(io::Error::new(io::ErrorKind::TimedOut, message));
         }
         thread::sleep(Duration::from_millis(10));

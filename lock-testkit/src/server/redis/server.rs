@@ -19,8 +19,8 @@ use crate::{Process, TempFolder};
 /// A file system in memory (shm_overview(7)).
 const MEMORY: &str = "/dev/shm";
 
-/// A private redis-server on 127.0.0.1, with a reserved port and a temporary folder. Dropping it kills the server and
-/// removes the folder. The same happens when this process is killed.
+/// A private redis-server on 127.0.0.1, with a reserved port and a temporary directory. Dropping it kills the server
+/// and removes the directory. The same happens when this process is killed.
 ///
 /// It persists nothing unless it is configured to. All methods are synchronous and short, so sync and async tests may
 /// call them. The program is `redis-server` on PATH, or the one in the variable `HASP_REDIS_SERVER`. It needs Redis 6.2
@@ -44,10 +44,10 @@ const MEMORY: &str = "/dev/shm";
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 pub struct RedisServer {
-    // Dropped before the folder, so that the server has ended when it is removed.
+    // Dropped before the directory, so that the server has ended when it is removed.
     process: Mutex<Process>,
     program: Program,
-    folder: TempFolder,
+    directory: TempFolder,
     port: Port,
     tls_port: Option<Port>,
     _cluster_port: Option<Arc<Port>>,
@@ -171,11 +171,11 @@ impl RedisServer {
         act::log(self.port(), "is restarted");
         let mut process = self.process();
         process.kill()?;
-        *process = run(&self.program, self.folder.path(), &self.admin)?;
+        *process = run(&self.program, self.directory.path(), &self.admin)?;
         Ok(())
     }
 
-    /// Sends a command over a new connection, with all rights, and returns its reply. Use it for commands such as
+    /// Sends a command over a new connection, with all permissions, and returns its reply. Use it for commands such as
     /// CONFIG SET, SCRIPT FLUSH, FLUSHALL, CLIENT KILL and DEBUG, or to read the data of a lock.
     ///
     /// # Errors
@@ -224,7 +224,7 @@ impl RedisServer {
     ///
     /// If the log cannot be read.
     pub fn log(&self) -> io::Result<String> {
-        fs::read_to_string(log_path(self.folder.path()))
+        fs::read_to_string(log_path(self.directory.path()))
     }
 
     /// The URL of the TLS port if the server has one, otherwise of the plain port.
@@ -346,26 +346,26 @@ impl RedisServerBuilder {
 
         let path = find_program(env::var_os(VARIABLE), env::var_os("PATH"))?;
         let program = Program { path, role: self.role, environment: self.environment.clone() };
-        let folder = self.folder()?;
-        let admin = Arc::new(AdminClient::new(folder.path().join("redis.sock")));
+        let directory = self.directory()?;
+        let admin = Arc::new(AdminClient::new(directory.path().join("redis.sock")));
         if let Some(Tls { certificate, key }) = &self.tls {
-            fs::write(folder.path().join("tls.crt"), certificate)?;
-            fs::write(folder.path().join("tls.key"), key)?;
+            fs::write(directory.path().join("tls.crt"), certificate)?;
+            fs::write(directory.path().join("tls.key"), key)?;
         }
         let mut tries = 0;
         loop {
             tries += 1;
             let port = Port::free()?;
             let tls_port = self.tls.as_ref().map(|_| Port::free()).transpose()?;
-            fs::write(config_path(folder.path()), self.config_file(&port, tls_port.as_ref(), &admin))?;
-            match run(&program, folder.path(), &admin) {
+            fs::write(config_path(directory.path()), self.config_file(&port, tls_port.as_ref(), &admin))?;
+            match run(&program, directory.path(), &admin) {
                 Ok(process) => {
                     let Self { password, cluster_port, .. } = self;
                     let process = Mutex::new(process);
                     return Ok(RedisServer {
                         process,
                         program,
-                        folder,
+                        directory,
                         port,
                         tls_port,
                         _cluster_port: cluster_port,
@@ -379,7 +379,7 @@ impl RedisServerBuilder {
         }
     }
 
-    fn folder(&self) -> io::Result<TempFolder> {
+    fn directory(&self) -> io::Result<TempFolder> {
         const PREFIX: &str = "hasp-redis-";
 
         if self.in_memory && Path::new(MEMORY).is_dir() {

@@ -11,10 +11,10 @@ use crate::Process;
 use crate::port::Port;
 
 /// How long a four-letter command may wait for its answer.
-pub(super) const ANSWER_LIMIT: Duration = Duration::from_secs(5);
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The same while a server starts. It is shorter, because a server that receives a command too early never answers it.
-pub(super) const EARLY_ANSWER_LIMIT: Duration = Duration::from_millis(250);
+pub(super) const EARLY_ANSWER_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The environment variable with the class path.
 const VARIABLE: &str = "HASP_ZOOKEEPER_CLASSPATH";
@@ -53,7 +53,7 @@ impl Program {
             }
         };
         let java = env::split_paths(&path.unwrap_or_default())
-            .map(|folder| folder.join("java"))
+            .map(|directory| directory.join("java"))
             .find(|program| program.is_file())
             .ok_or_else(|| missing("java is not on PATH; install Debian's `default-jre-headless`".into()))?;
         Ok(Self { java, class_path, properties: Vec::new(), environment: Vec::new() })
@@ -101,9 +101,9 @@ impl Ports {
         self.election.number()
     }
 
-    pub(super) fn ask(&self, command: &str, limit: Duration) -> io::Result<String> {
-        let mut stream = TcpStream::connect_timeout(&self.client_addr(), limit)?;
-        stream.set_read_timeout(Some(limit))?;
+    pub(super) fn ask(&self, command: &str, reply_timeout: Duration) -> io::Result<String> {
+        let mut stream = TcpStream::connect_timeout(&self.client_addr(), reply_timeout)?;
+        stream.set_read_timeout(Some(reply_timeout))?;
         stream.write_all(command.as_bytes())?;
         stream.shutdown(Shutdown::Write)?;
         let mut answer = String::new();
@@ -112,62 +112,62 @@ impl Ports {
     }
 
     /// The member's mode: `standalone`, `leader` or `follower`; `None` while it does not serve clients.
-    pub(super) fn mode(&self, limit: Duration) -> io::Result<Option<String>> {
-        let answer = self.ask("srvr", limit)?;
+    pub(super) fn mode(&self, reply_timeout: Duration) -> io::Result<Option<String>> {
+        let answer = self.ask("srvr", reply_timeout)?;
         Ok(answer.lines().find_map(|line| line.strip_prefix("Mode: ")).map(ToOwned::to_owned))
     }
 }
 
-/// A server with its own folder.
+/// A server with its own directory.
 #[derive(Debug)]
 pub(super) struct Member {
     pub(super) process: Process,
     program: Program,
-    folder: PathBuf,
+    directory: PathBuf,
     id: usize,
 }
 
 impl Member {
     pub(super) fn start(program: Program, parent: &Path, id: usize, config: &str) -> io::Result<Self> {
-        let folder = parent.join(id.to_string());
-        fs::create_dir(&folder)?;
-        let data = data_path(&folder);
-        fs::write(config_path(&folder), format!("dataDir={}\n{config}", data.display()))?;
-        make_data_folder(&folder, id)?;
-        let process = run(&program, &folder)?;
-        Ok(Self { process, program, folder, id })
+        let directory = parent.join(id.to_string());
+        fs::create_dir(&directory)?;
+        let data = data_path(&directory);
+        fs::write(config_path(&directory), format!("dataDir={}\n{config}", data.display()))?;
+        make_data_directory(&directory, id)?;
+        let process = run(&program, &directory)?;
+        Ok(Self { process, program, directory, id })
     }
 
     pub(super) fn restart(&mut self) -> io::Result<()> {
         self.process.kill()?;
-        self.process = run(&self.program, &self.folder)?;
+        self.process = run(&self.program, &self.directory)?;
         Ok(())
     }
 
     pub(super) fn forget_peers(&self) -> io::Result<()> {
-        let path = config_path(&self.folder);
+        let path = config_path(&self.directory);
         let config = fs::read_to_string(&path)?;
         fs::write(path, config.split_inclusive('\n').filter(|line| !line.starts_with("server.")).collect::<String>())
     }
 
     pub(super) fn wipe(&self) -> io::Result<()> {
         self.process.kill()?;
-        fs::remove_dir_all(data_path(&self.folder))?;
-        make_data_folder(&self.folder, self.id)
+        fs::remove_dir_all(data_path(&self.directory))?;
+        make_data_directory(&self.directory, self.id)
     }
 
     pub(super) fn log(&self) -> io::Result<String> {
-        Ok(String::from_utf8_lossy(&fs::read(log_path(&self.folder))?).into_owned())
+        Ok(String::from_utf8_lossy(&fs::read(log_path(&self.directory))?).into_owned())
     }
 }
 
-fn make_data_folder(folder: &Path, id: usize) -> io::Result<()> {
-    fs::create_dir(data_path(folder))?;
-    fs::write(data_path(folder).join("myid"), id.to_string())
+fn make_data_directory(directory: &Path, id: usize) -> io::Result<()> {
+    fs::create_dir(data_path(directory))?;
+    fs::write(data_path(directory).join("myid"), id.to_string())
 }
 
-fn run(program: &Program, folder: &Path) -> io::Result<Process> {
-    let log = OpenOptions::new().create(true).append(true).open(log_path(folder))?;
+fn run(program: &Program, directory: &Path) -> io::Result<Process> {
+    let log = OpenOptions::new().create(true).append(true).open(log_path(directory))?;
     // These options make the virtual machine small and quick to start. A killed one leaves no performance data file
     // behind. The server does not wait for the disk.
     let options = [
@@ -188,25 +188,25 @@ fn run(program: &Program, folder: &Path) -> io::Result<Process> {
         .args(&program.properties)
         .args(options.iter().map(OsStr::new).chain(iter::once(&*program.class_path)))
         .arg(main)
-        .arg(config_path(folder))
+        .arg(config_path(directory))
         .envs(program.environment.iter().cloned())
-        .current_dir(folder)
+        .current_dir(directory)
         .stdin(Stdio::null())
         .stdout(Stdio::from(log.try_clone()?))
         .stderr(Stdio::from(log));
     Process::spawn(command)
 }
 
-fn config_path(folder: &Path) -> PathBuf {
-    folder.join("zoo.cfg")
+fn config_path(directory: &Path) -> PathBuf {
+    directory.join("zoo.cfg")
 }
 
-fn data_path(folder: &Path) -> PathBuf {
-    folder.join("data")
+fn data_path(directory: &Path) -> PathBuf {
+    directory.join("data")
 }
 
-fn log_path(folder: &Path) -> PathBuf {
-    folder.join("zookeeper.log")
+fn log_path(directory: &Path) -> PathBuf {
+    directory.join("zookeeper.log")
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::progress::Retry;
-use super::{LIMIT, PAUSE, Run, lock_of};
+use super::{PAUSE, Run, STEP_TIMEOUT, lock_of};
 use crate::sweep::checks::Checks;
 use crate::sweep::plot::Topic;
 use crate::sweep::timeline::lock;
@@ -66,7 +66,7 @@ impl Jobs {
     }
 
     /// Whether each success but the last has lost its lock, or its record had ended before the next one.
-    fn is_each_repetition_due(&self) -> bool {
+    fn is_each_repetition_justified(&self) -> bool {
         lock(&self.successes).windows(2).all(|pair| {
             let loss = pair[0].watch.as_ref().and_then(|watch| watch.lost().now_or_never());
             loss == Some(LossReason::Expired) || pair[0].until <= pair[1].at
@@ -85,7 +85,7 @@ impl Jobs {
 
 impl Run {
     pub(super) async fn call_at_most_once(self: Arc<Self>, client: &'static str) {
-        // It does not begin a pause that ends after its patience.
+        // It does not begin a pause that ends after its retry period.
         let retry = Retry::within(self.ttl.saturating_sub(PAUSE));
         if let Some(answer) = self.call(client, retry, self.at_most_once(client, &self.clients[client].locks)).await {
             self.timeline.note(client, format_args!("{answer:?}"));
@@ -134,7 +134,7 @@ impl Run {
         let is_explained = match count {
             0 => self.jobs.may_be_missed.load(Ordering::SeqCst),
             1 => return,
-            _ => self.jobs.is_each_repetition_due(),
+            _ => self.jobs.is_each_repetition_justified(),
         };
         let what = format!("the job has succeeded {count} times");
         if is_explained || self.is_job_excused() {
@@ -148,15 +148,16 @@ impl Run {
     /// Checks that an undisturbed client brings `at_least_once` to its end.
     async fn rival_calls_at_least_once(&self) {
         self.jobs.enter(Stage::Finishing);
-        let ended = timeout(LIMIT, async {
+        let ended = timeout(STEP_TIMEOUT, async {
             while let Err(error) = self.at_least_once("rival", &self.rival, Ok(())).await {
                 self.timeline.note("rival", error);
                 sleep(PAUSE).await;
             }
         });
         if ended.await.is_err() {
-            self.checks
-                .violated(format_args!("{LIMIT:?} after the end, the rival has neither run nor skipped the job"));
+            self.checks.violated(format_args!(
+                "{STEP_TIMEOUT:?} after the end, the rival has neither run nor skipped the job"
+            ));
         }
     }
 

@@ -7,9 +7,9 @@
 //! must be reported as `Unavailable`, and `TimedOut` is correct only if the store has answered. After the plot, each
 //! disturbed client must get the free lock.
 //!
-//! The clients retry for `PATIENCE`. In two plots they retry only for one lease. In `tasks`, this lets a failure that
-//! the client remembers become older than the retry period. In `at-most-once`, it makes a record last for `keep` only
-//! if the record is confirmed.
+//! The clients retry for `RETRY_PERIOD`. In two plots they retry only for one lease. In `tasks`, this lets a failure
+//! that the client remembers become older than the retry period. In `at-most-once`, it makes a record last for `keep`
+//! only if the record is confirmed.
 //!
 //! These are all the exceptions, and they are the same for each strategy:
 //!
@@ -27,7 +27,7 @@
 //! | a fenced transaction may fail | the program owns the transaction, and retries it |
 //!
 //! Nothing disturbs the rival, so a slow rival shows that the machine is overloaded. If the rival was served promptly
-//! for less than two thirds of `PATIENCE`, a call may time out, and a step gets more time.
+//! for less than two thirds of `RETRY_PERIOD`, a call may time out, and a step gets more time.
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -36,7 +36,7 @@ use futures_util::future::join_all;
 use lock_core::{Error, ErrorKind, Lease, LockGuard, Moment, Result};
 use tokio::time::sleep;
 
-use super::{LIMIT, PATIENCE, PAUSE, Run, lock_of};
+use super::{PAUSE, RETRY_PERIOD, Run, STEP_TIMEOUT, lock_of};
 use crate::fault::Refusal;
 use crate::sweep::case::Disturbance;
 use crate::sweep::timeline::lock;
@@ -46,15 +46,15 @@ use crate::sweep::timeline::lock;
 pub(super) enum Retry {
     /// It makes one attempt.
     Never,
-    /// Its patience is longer than any disturbance.
+    /// Its retry period is longer than any disturbance.
     Always,
     /// Until this limit of its caller or its lease.
     Until(Moment),
 }
 
 impl Retry {
-    pub(super) fn within(limit: Duration) -> Self {
-        Self::Until(Moment::now().saturating_add(limit))
+    pub(super) fn within(max_wait: Duration) -> Self {
+        Self::Until(Moment::now().saturating_add(max_wait))
     }
 
     pub(super) fn while_held(guard: &LockGuard) -> Self {
@@ -67,7 +67,7 @@ impl Retry {
         match self {
             Self::Never => true,
             Self::Always => false,
-            Self::Until(limit) => limit.remaining().is_zero(),
+            Self::Until(deadline) => deadline.remaining().is_zero(),
         }
     }
 }
@@ -100,7 +100,7 @@ impl Run {
             _ if self.is_excused(&error) => return None,
             ErrorKind::TimedOut if self.network.replies_to(client) == replies => "blames a holder without an answer",
             ErrorKind::Unavailable | ErrorKind::TimedOut if retry.is_over() => return None,
-            ErrorKind::Unavailable if elapsed >= PATIENCE => {
+            ErrorKind::Unavailable if elapsed >= RETRY_PERIOD => {
                 self.overdue(healthy, format_args!("{client} still fails after {elapsed:.1?}: {error:?}"));
                 return None;
             }
@@ -113,18 +113,18 @@ impl Run {
 
     /// Waits for as long as a step may take, and returns that time. It is longer on an overloaded machine, but not
     /// endless, because a client that hangs may be what slows the rival.
-    pub(super) async fn limit_of_step(&self) -> Duration {
-        let (healthy, mut limit) = (*lock(&self.healthy), Duration::ZERO);
-        while limit < LIMIT * 5 && !self.was_prompt_since(healthy) {
-            sleep(LIMIT).await;
-            limit += LIMIT;
+    pub(super) async fn step_timeout(&self) -> Duration {
+        let (healthy, mut max_wait) = (*lock(&self.healthy), Duration::ZERO);
+        while max_wait < STEP_TIMEOUT * 5 && !self.was_prompt_since(healthy) {
+            sleep(STEP_TIMEOUT).await;
+            max_wait += STEP_TIMEOUT;
         }
-        limit
+        max_wait
     }
 
-    /// Whether the rival was served promptly for most of a call's patience since [`Run::healthy`] was `healthy`.
+    /// Whether the rival was served promptly for most of a call's retry period since [`Run::healthy`] was `healthy`.
     fn was_prompt_since(&self, healthy: Duration) -> bool {
-        *lock(&self.healthy) >= healthy + PATIENCE * 2 / 3
+        *lock(&self.healthy) >= healthy + RETRY_PERIOD * 2 / 3
     }
 
     /// Reports a call that has run out of time. It began when [`Run::healthy`] was `healthy`.
@@ -167,7 +167,7 @@ impl Run {
         join_all(disturbed.map(|(name, client)| async move {
             self.timeline.note(name, "acquires the free lock");
             let wanted = lock_of(&client.locks, &self.checks.key, Lease::renewed(self.ttl));
-            match wanted.acquire_within(PATIENCE).await {
+            match wanted.acquire_within(RETRY_PERIOD).await {
                 Ok(guard) => {
                     self.judged(name, Retry::while_held(&guard), guard.release()).await;
                 }

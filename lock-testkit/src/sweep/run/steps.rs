@@ -27,8 +27,8 @@ impl Run {
             tokio::select! {
                 biased;
                 _ = self.step(step, &mut waiters) => {}
-                limit = self.limit_of_step() => {
-                    self.checks.violated(format_args!("step {number} did not end within {limit:?}"));
+                max_wait = self.step_timeout() => {
+                    self.checks.violated(format_args!("step {number} did not end within {max_wait:?}"));
                     break;
                 }
             }
@@ -130,7 +130,7 @@ impl Run {
     }
 
     async fn acquire(self: Arc<Self>, client: &'static str, lease: Lease) {
-        let retry = if self.case.plot.outlasts_patience() { Retry::within(self.ttl) } else { Retry::Always };
+        let retry = if self.case.plot.outlasts_retry_period() { Retry::within(self.ttl) } else { Retry::Always };
         if let Some(guard) = self.call(client, retry, self.wanted_by(client, lease).acquire()).await {
             self.keep(client, guard);
         }

@@ -16,8 +16,8 @@ const CROWD: usize = 12;
 impl Run {
     /// Waits for less time than an outage lasts, so that a failure can be the last thing that this call sees.
     pub(super) async fn visit(&self, client: &'static str) {
-        let (wanted, limit) = (self.wanted_by(client, Lease::renewed(self.ttl)), self.ttl / 4);
-        if let Some(guard) = self.call(client, Retry::within(limit), wanted.acquire_within(limit)).await {
+        let (wanted, max_wait) = (self.wanted_by(client, Lease::renewed(self.ttl)), self.ttl / 4);
+        if let Some(guard) = self.call(client, Retry::within(max_wait), wanted.acquire_within(max_wait)).await {
             self.hold_briefly(client, self.case.plot.mode, guard).await;
         }
     }

@@ -10,7 +10,8 @@ trap '' HUP INT TERM
 read -r _
 ";
 
-/// Removes the folder. A server that is being killed may still write to the folder, so the script tries again for 5 s.
+/// Removes the directory. A server that is being killed may still write to the directory, so the script tries again for
+/// 5 s.
 const REMOVE: &str = r#"
 tries=0
 until rm -rf -- "$0" || [ "$tries" -ge 100 ]; do
@@ -19,24 +20,24 @@ until rm -rf -- "$0" || [ "$tries" -ge 100 ]; do
 done
 "#;
 
-/// A temporary folder that is removed when its owner ends: when this value is dropped, and also when the whole process
-/// is killed.
+/// A temporary directory that is removed when its owner ends: when this value is dropped, and also when the whole
+/// process is killed.
 ///
 /// A small shell process removes it. That process waits for the end of a pipe, and this value holds the other end. The
 /// process has its own process group, so neither Ctrl-C nor a signal to the owner's group ends it. It needs `sh`, `rm`
-/// and `sleep`. Windows has none of them, so there only dropping the value removes the folder.
+/// and `sleep`. Windows has none of them, so there only dropping the value removes the directory.
 ///
-/// The private servers of this crate keep their files in such a folder.
+/// The private servers of this crate keep their files in such a directory.
 ///
 /// # Examples
 ///
 /// ```
 /// use lock_testkit::TempFolder;
 ///
-/// let folder = TempFolder::new("hasp-example-")?;
-/// let path = folder.path().to_owned();
+/// let directory = TempFolder::new("hasp-example-")?;
+/// let path = directory.path().to_owned();
 /// std::fs::write(path.join("a"), "1")?;
-/// drop(folder);
+/// drop(directory);
 /// assert!(!path.exists());
 /// # Ok::<(), std::io::Error>(())
 /// ```
@@ -47,48 +48,48 @@ pub struct TempFolder {
 }
 
 impl TempFolder {
-    /// Creates a folder in the system's directory for temporary files (`TMPDIR`). Its name starts with `prefix`.
+    /// Creates a directory in the system's directory for temporary files (`TMPDIR`). Its name starts with `prefix`.
     /// Other users may enter it, unless the umask forbids it.
     ///
     /// # Errors
     ///
-    /// If the folder cannot be created, or `sh` cannot be run.
+    /// If the directory cannot be created, or `sh` cannot be run.
     pub fn new(prefix: &str) -> io::Result<Self> {
         Self::new_in(&std::env::temp_dir(), prefix)
     }
 
-    /// Creates a folder in `parent`.
+    /// Creates a directory in `parent`.
     pub(crate) fn new_in(parent: &Path, prefix: &str) -> io::Result<Self> {
         Self::with_cleanup(parent, prefix, "")
     }
 
-    /// Creates a folder in `parent`. Before the folder is removed, the cleaner runs the shell script `cleanup`, with
-    /// the folder's path in `$0`.
+    /// Creates a directory in `parent`. Before the directory is removed, the cleaner runs the shell script `cleanup`,
+    /// with the directory's path in `$0`.
     pub(crate) fn with_cleanup(parent: &Path, prefix: &str, cleanup: &str) -> io::Result<Self> {
-        let folder = tempfile::Builder::new().prefix(prefix).tempdir_in(parent)?;
+        let directory = tempfile::Builder::new().prefix(prefix).tempdir_in(parent)?;
         if cfg!(not(unix)) {
-            return Ok(Self { path: folder.keep(), cleaner: None });
+            return Ok(Self { path: directory.keep(), cleaner: None });
         }
         let mut shell = Command::new("sh");
         #[cfg(unix)]
         shell.process_group(0);
         let cleaner = shell
             .args(["-c", &[WAIT, cleanup, REMOVE].concat()])
-            .arg(folder.path())
+            .arg(directory.path())
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()?;
-        Ok(Self { path: folder.keep(), cleaner: Some(cleaner) })
+        Ok(Self { path: directory.keep(), cleaner: Some(cleaner) })
     }
 
-    /// The path of the folder.
+    /// The path of the directory.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Writes an executable file into the folder, and returns its path.
+    /// Writes an executable file into the directory, and returns its path.
     ///
     /// A shell writes it. If this process did, a child that another thread is starting could keep the file open, and
     /// running it would fail with "Text file busy".
