@@ -9,7 +9,7 @@ docker run --rm -it --init -v "${PWD}:/hasp" -w /hasp -e CARGO_TARGET_DIR=/build
 END
     exit 1
 fi
-# The command of a driver runs there.
+# The command of --driver runs in the caller's directory.
 export HASP_CALLER_FOLDER=$PWD
 cd "$(dirname "${BASH_SOURCE[0]}")"
 

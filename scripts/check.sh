@@ -34,7 +34,7 @@ lint() {
     step "programs for Redis alone" in_lint_folder programs_for_redis
 }
 
-# CI names a directory of its own, so that it can lint while the tests use the usual one.
+# CI names a directory of its own, so that it can lint while the tests use the default one.
 in_lint_folder() {
     if [ -n "${HASP_LINT_FOLDER:-}" ]; then local -x CARGO_BUILD_BUILD_DIR=$HASP_LINT_FOLDER; fi
     "$@"

@@ -13,12 +13,13 @@ lock_bench() {
         *) prepare_stores "$@" >&2 ;;
     esac
     if [ "$1" = mutants ]; then
-        # It measures nothing and runs tests, so it shares their build. The example selects their features.
+        # `mutants` measures nothing and runs tests, so it shares the tests' build. With an example among the targets,
+        # cargo chooses the features of the tests.
         cargo build --workspace --all-features --example hold_a_lock --bin lock-bench
         exec "$TARGET/debug/lock-bench" "$@"
     fi
     build_lock_bench >&2
-    # A sync costs nothing in memory, so the servers that are measured need a directory on a disk.
+    # An fsync costs nothing on tmpfs, so the servers that are measured need a directory on a disk.
     if ! is_set TMPDIR && [ "$(stat --file-system --format %T /tmp)" = tmpfs ] && [ -w /var/tmp ]; then
         export TMPDIR=/var/tmp
     fi
@@ -65,7 +66,7 @@ prepare_stores() {
         if [ -z "$problem" ]; then
             is_among "$store" memory local redis || features+=("$store")
         elif [ "$1" = compare ] && [[ $own != *$store* ]]; then
-            echo "Going on without a private $store server."
+            echo "Continuing without a private $store server."
             missing+=(--missing "$store=$store, because $problem")
         else
             fail "$problem"
@@ -89,7 +90,7 @@ needs_in_run() {
 
 measures_peers() { [ "$1" = bench ] || is_among --peers "$@" || { [ "$1" = compare ] && ! is_among --quick "$@"; }; }
 
-# Builds with `features`, or with those of the last build if it has them all: other features mean another build.
+# Builds with `features`. If the last build included them all, its features are used instead, to avoid a rebuild.
 build_lock_bench() {
     local record=$TARGET/lock-bench-features last=() feature is_enough=true
     if [ -e "$record" ]; then read -ra last <"$record"; fi

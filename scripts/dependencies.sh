@@ -85,7 +85,8 @@ unused_dependencies() {
     local dependencies directory name code unused=0
     # A crate depends on itself to enable its features in its tests.
     dependencies=$(cargo metadata --no-deps --format-version 1 | jq --raw-output '.workspace_root as $root
-        | .packages[] | .name as $crate | (.manifest_path | ltrimstr($root + "/") | rtrimstr("/Cargo.toml")) as $directory
+        | .packages[] | .name as $crate
+        | (.manifest_path | ltrimstr($root + "/") | rtrimstr("/Cargo.toml")) as $directory
         | .dependencies[] | select(.name != $crate) | "\($directory) \(.rename // .name)"') || return 1
     while read -r directory name; do
         # The code of the guide is in its pages.

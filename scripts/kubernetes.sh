@@ -3,7 +3,7 @@
 # Rust and a long build.
 
 readonly KUBERNETES_VERSION=1.34
-# The last version that does not note the time of each write, and the oldest that Hasp supports.
+# The last version that does not record the time of each write, and the oldest that Hasp supports.
 readonly OLD_KUBERNETES=1.24 OLDEST_KUBERNETES=1.18
 
 # Whether the tests find an API server. Uses the one that an earlier command has installed, if there is no other.
@@ -35,7 +35,7 @@ features_without_kubernetes() {
         | .features | keys[] | "\($crate)/\(.)" | select(contains("kubernetes") | not)] | "--features=\(join(","))"'
 }
 
-# Tests lock-kubernetes, and what other crates have in a module `on_kubernetes`. All crates stay selected that can be,
+# Tests lock-kubernetes, and what other crates have in a module `on_kubernetes`. It selects as many crates as possible,
 # so that this shares the build of `./x check`.
 test_kubernetes() {
     local all=(--workspace --all-features) own programs directory name program waiting=() alone=() version old_versions=

@@ -6,7 +6,7 @@ build_programs_of() {
     local programs
     programs=$(cargo test "$@" --no-run --message-format=json-render-diagnostics |
         jq --slurp --raw-output 'map(select(.profile.test and .executable))
-            # Those of Redis take longest. If they started late, they would end alone.
+            # The tests of Redis take longest, so they start first.
             | sort_by((.manifest_path | endswith("/lock-redis/Cargo.toml") | not), .manifest_path, .target.name)[]
             | (.manifest_path | rtrimstr("/Cargo.toml")), .target.kind[0], .target.name, .executable') ||
         fail "the tests do not compile"
@@ -29,10 +29,10 @@ run_programs() {
         elif is_among "$crate" benches lock-lab; then
             alone+=("$crate $name" "$directory" "$program" "")
         elif [ "$crate $name" = "lock-postgres conformance" ]; then
-            # One process starts all its sessions in turn. Among many busy threads it would fall far behind.
+            # One server process starts all sessions in turn, and would fall far behind on a busy machine.
             alone+=("$crate $name" "$directory" "$program" "")
         elif [ "$name" = conformance ]; then
-            # Each plays many trials at once.
+            # Each suite runs many trials at once.
             suites+=("$crate $name" "$directory" "$program" "")
         else
             waiting+=("$crate $name" "$directory" "$program" --skip=scale::)
@@ -74,12 +74,12 @@ run_group() {
         run_program "$1" "$2" "$3" ${4:+"$4"} "${@:5}"' run_program
 }
 
-# Runs a command with the name $1 in the directory $2. Prints only when it ends, so that two of them do not mix.
+# Runs a command with the name $1 in the directory $2. Prints only when it ends, so that outputs do not mix.
 run_program() {
     local started=$SECONDS limit=${HASP_PROGRAM_SECONDS:-1200} log status=0 result=ok output=""
     log=$(mktemp -p "$LOGS" --suffix=.log)
     (cd "$2" && exec timeout --foreground --kill-after=10 "$limit" "${@:3}") >"$log" 2>&1 </dev/null || status=$?
-    [ $status != 124 ] || printf '\nx: stopped at the timeout of %s s (HASP_PROGRAM_SECONDS)\n' "$limit" >>"$log"
+    [ $status != 124 ] || printf '\nx: stopped after the timeout of %s s (HASP_PROGRAM_SECONDS)\n' "$limit" >>"$log"
     [ $status = 0 ] || { result=FAILED && record_failure "$1" "$log"; }
     if [ $status != 0 ] || [ -n "${CI:-}" ]; then output=$(<"$log")$'\n'; fi
     echo >>"$LOGS/ended"
@@ -108,7 +108,7 @@ print_totals() {
         match($0, /repeated: .*, because /) {
             what = substr($0, RSTART, RLENGTH); example[what] = substr($0, RSTART); times[what]++; repeated++
         }
-        # `./x sweep` counts its own.
+        # `./x sweep` counts its own repeated attempts.
         match($0, /[0-9]+ repeated, +[0-9]+ cases not reached/) { repeated += substr($0, RSTART) }
         /^failures:$/ { listing = 1; next }
         listing && /^    / { names[++count] = substr($0, 5); next }

@@ -3,7 +3,7 @@
 
 readonly OLDEST_REDIS=6.2
 
-# Installs what is missing for these needs, or fails.
+# Installs what is missing for these needs, or fails. A need is a store or a tool; see `find_missing`.
 setup() {
     local problem
     try_setup "$@"
@@ -23,7 +23,7 @@ try_setup() {
     install "${packages[@]}" || true
 }
 
-# Prints what these needs lack, and how to add it; nothing if they lack nothing.
+# Prints what is missing for these needs, if anything, and how to install it.
 problem_with() {
     local packages=() programs=() list
     find_missing "$@"
@@ -35,13 +35,13 @@ problem_with() {
     fi
 }
 
-# Adds what these needs lack to the caller's `programs`, and the Debian packages to its `packages`.
+# Adds the missing programs to the caller's `programs`, and the Debian packages to its `packages`.
 find_missing() {
     local need
     for need in "$@"; do
         case $need in
             linker) has cc || lacks "a C compiler and linker" gcc libc6-dev ;;
-            # It ends the private servers and the contenders with their owner.
+            # setpriv makes the private servers and the contenders end when their parent process ends.
             setpriv) has setpriv || lacks setpriv util-linux ;;
             memory | local) ;;
             redis) is_named HASP_REDIS_SERVER || has redis-server || lacks redis-server redis-server ;;
@@ -70,7 +70,7 @@ find_missing() {
 
 lacks() { is_among "$1" "${programs[@]}" || programs+=("$1") packages+=("${@:2}"); }
 
-# Whether the variable $1 is set. Fails unless it names a program, with $2 after it.
+# Whether the variable $1 is set. Exits with an error if its value, followed by $2, is not the path of a program.
 is_named() {
     is_set "$1" || return 1
     [ -x "${!1}${2:-}" ] || fail "$1 is set, but ${!1}${2:-} is not a program; correct it or unset it"

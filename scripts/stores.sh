@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # Which stores a command line uses, and what each of them needs.
 
-# Those that a command uses unless it names others. It may also name kubernetes.
+# The default stores. A command line may also name kubernetes.
 readonly STORES=(memory local redis etcd zookeeper postgres)
 
 # Prints the stores of the options --strategy or --stores among these arguments; STORES if there are none.
@@ -64,7 +64,7 @@ tool_needs() {
     esac
 }
 
-# Installs everything for the stores in the list $1, and the needs after it.
+# Installs everything for the stores in the list $1, and the needs in the other arguments.
 setup_stores() {
     local store needs
     mapfile -t needs < <(for store in $1; do echo "$store" && client_needs "$store" && tool_needs "$store"; done)

@@ -70,7 +70,7 @@ test_libraries() {
 test_tools() { SKIPPED=on_kubernetes:: test_part false; }
 
 # Tests the published crates if $1 is true, and the others if it is false; but nothing on Kubernetes. Cargo chooses the
-# features of dependencies by the selected crates, so this keeps all of them selected that it can, and names the
+# features of dependencies by the selected crates, so this selects as many crates as possible, and names the
 # targets. Then the two parts and `./x check` share one build.
 test_part() {
     local options

@@ -1,4 +1,4 @@
-//! What if a holder writes too late, and the table is in another database than the lock?
+//! What if a holder writes too late, and the table is not in the same database as the lock?
 //!
 //! Then no transaction can check the lock, but the table can check the fencing token. The column `fence` has the
 //! greatest token that has written the row. The condition `fence <= $2` refuses every smaller token, and so every

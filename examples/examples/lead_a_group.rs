@@ -1,7 +1,7 @@
 //! How does one process of a group lead, and another one take over?
 //!
 //! Every process calls `elect`. The one that gets the lock leads, and the others wait. A leader that loses the lock has
-//! its work cancelled, and stands again. An outage of the store ends no election.
+//! its work cancelled, and becomes a candidate again. The election continues after an outage of the store.
 //!
 //! To stop a process, call `shutdown`. It releases the lock when the work has stopped.
 

@@ -1,7 +1,7 @@
 //! How do I change the store's password without losing my locks?
 //!
-//! Give the options `Secrets`, and replace the login in them. It may arrive a little late: a login that has worked and
-//! is then refused counts as an outage. The options of Redis, etcd and ZooKeeper take the same `Secrets`.
+//! Give the options `Secrets`, and replace the login in them. The new login may arrive a little late: a login that has
+//! worked and is then refused counts as an outage. The options of Redis, etcd and ZooKeeper take the same `Secrets`.
 
 use std::time::Duration;
 

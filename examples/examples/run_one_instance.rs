@@ -14,7 +14,7 @@ use lock_core::{Locks, Result, Run};
 use lock_memory::Memory;
 use tokio::time::sleep;
 
-/// Far longer than the clocks of the machines differ.
+/// Far longer than the difference between the machines' clocks.
 const KEEP: Duration = Duration::from_secs(48 * 60 * 60);
 
 /// What the jobs have done.

@@ -1,6 +1,6 @@
 //! How do many readers hold a lock together, while a writer holds it alone?
 //!
-//! `shared()` turns a lock into that of a reader. A writer uses the same key without it. Readers that come after a
+//! `shared()` turns a lock into a read lock. A writer uses the same key without `shared()`. Readers that come after a
 //! waiting writer wait behind it, so the writer gets its turn. On Redis this needs `Fair`, whose waiters queue.
 
 use std::time::Duration;

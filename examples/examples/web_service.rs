@@ -52,7 +52,7 @@ impl Orders {
             }
             // A repeated request must not charge the customer again.
             if state != "paid" {
-                // Stands for the payment provider. That cannot check our token, so give it an idempotency key.
+                // Stands for the payment provider. The provider cannot check our token, so give it an idempotency key.
                 sleep(Duration::from_millis(200)).await;
                 let write = "UPDATE orders SET state = 'paid', fence = ?2 WHERE id = ?1 AND fence <= ?2";
                 if self.db().execute(write, (order, token))? == 0 {

@@ -18,10 +18,11 @@ type Failure = Box<dyn Error + Send + Sync>;
 /// driver. `docs/drivers.md` in Hasp's repository describes the protocol.
 ///
 /// `connect` gets the last two arguments of the program: the address of the store, and the lease. Only a backend with
-/// sessions needs the lease, as their timeout. If it fails, the error is printed, and the exit code is 1.
+/// sessions needs the lease, which it uses as the session timeout. If `connect` fails, the error is printed, and the
+/// exit code is 1.
 ///
 /// Held locks are renewed. A failed acquire is not undone, and the next one repeats its claim. So the comparison shows
-/// what the backend itself makes of a lost reply.
+/// how the backend itself handles a lost reply.
 ///
 /// # Panics
 ///

@@ -38,6 +38,61 @@
 //! assert!(Anomaly::TokenRegression.find(&events).is_empty());
 //! ```
 //!
+//! # Examples
+//!
+//! This lock is released by a DEL without an owner check. The network delays the DEL until another client has the lock:
+//!
+//! ```
+//! use std::time::Duration;
+//!
+//! use lock_core::{Moment, Release};
+//! use lock_testkit::RedisServer;
+//! use lock_testkit::fault::{Proxy, Request};
+//! use lock_testkit::history::{History, Anomaly};
+//!
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! let server = RedisServer::start()?;
+//! let proxy = Proxy::start(server.addr())?;
+//! let history = History::new();
+//! let (a, b) = (history.actor("a"), history.actor("b"));
+//!
+//! // Client A goes through the proxy, client B does not.
+//! let mut a_redis = redis::Client::open(server.url_at(proxy.addr()))?.get_multiplexed_async_connection().await?;
+//! let set = |ttl: &'static str| redis::cmd("SET").arg("lock").arg("x").arg("NX").arg("PX").arg(ttl).to_owned();
+//! let deadline = |ttl| Moment::now().saturating_add(Duration::from_millis(ttl));
+//!
+//! let (attempt, until) = (a.acquiring("lock"), deadline(30));
+//! set("30").exec_async(&mut a_redis).await?;
+//! let a_hold = attempt.granted(None, until);
+//! a_hold.releasing();
+//! let held = proxy.when(Request::command("DEL")).hold_request();
+//! let del = tokio::spawn(async move { redis::cmd("DEL").arg("lock").query_async::<u64>(&mut a_redis).await });
+//! held.seen().await;
+//!
+//! let (attempt, until) = loop {
+//!     let (attempt, until) = (b.acquiring("lock"), deadline(60_000));
+//!     match server.command::<Option<String>>(&["SET", "lock", "x", "NX", "PX", "60000"])? {
+//!         Some(_) => break (attempt, until),
+//!         None => attempt.busy(),
+//!     }
+//!     tokio::time::sleep(Duration::from_millis(2)).await;
+//! };
+//! let b_hold = attempt.granted(None, until);
+//! held.release();
+//! assert_eq!(del.await??, 1);
+//! a_hold.released(Release::Released);
+//! if server.command::<u64>(&["EXISTS", "lock"])? == 0 {
+//!     b_hold.renewal_lost();
+//! }
+//!
+//! let events = history.events();
+//! assert!(Anomaly::InLeaseOverlap.find(&events).is_empty());
+//! assert_eq!(Anomaly::Stolen.find(&events).len(), 1);
+//! # Ok(())
+//! # }
+//! ```
+//!
 //! # Several processes
 //!
 //! Each process records its events in its own `History`, on a clock that all processes share. It sends each event at
@@ -171,8 +226,8 @@ impl History {
         });
     }
 
-    /// Records that no client holds `key` in the store now. Also no pending request may be able to take the lock later,
-    /// if its acquisition has failed or its actor has ended.
+    /// Records that no client holds `key` in the store now. Do not call this while a late request of a failed
+    /// acquisition, or of an actor that has ended, could still take the lock.
     pub fn found_free(&self, key: impl Into<Arc<str>>) {
         self.0.record(&Arc::from(""), &key.into(), Op::Free, Phase::Ok, |_| {});
     }

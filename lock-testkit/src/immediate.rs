@@ -42,7 +42,7 @@ impl Backend for Immediate {
     }
 
     async fn acquire(&self, claim: &Claim, _: &Stop) -> Result<Option<Grant>> {
-        // Not by `try_acquire`, which would allocate another future.
+        // This does not call `try_acquire`, which would allocate another future.
         Ok(Some(granted(claim)))
     }
 

@@ -89,7 +89,7 @@ impl Blocks {
 }
 
 /// Fails if a server listens on the port. The socket itself does not listen, so a copy in a child process that is just
-/// starting takes no connection, and keeps no server from the port.
+/// starting takes no connection, and does not prevent a server from binding the port.
 fn probe(number: u16) -> io::Result<TcpSocket> {
     let socket = TcpSocket::new_v4()?;
     // On Windows this option would allow a port that is in use.

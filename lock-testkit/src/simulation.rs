@@ -13,8 +13,8 @@
 //! | [`Hold`], [`Report::judge`] | finds clients that held the lock at once, within their leases |
 //! | [`Simulation`] | runs the seeds; its three assertions are the tests of a world |
 //!
-//! A world that finds no error may be too harmless. To check this, run it with a *flaw*: a deliberate error in the
-//! lock, which the world must find. You define the flaws as an enum.
+//! If a world finds no error, its faults may be too mild. To check this, run it with a *flaw*: a deliberate error in
+//! the lock, which the world must find. You define the flaws as an enum.
 //!
 //! A world must draw all its random values from the generator of `fastrand` 2, which [`rate`] and [`Network::draw`] use
 //! too.
@@ -146,7 +146,7 @@ impl<F: Copy + Debug + Send + Sync> Simulation<F> {
     pub fn assert_finds(&self, flaws: impl IntoIterator<Item = F>, seeds: u64) {
         for flaw in flaws {
             let (faulty, _) = self.first_faulty(seeds, Some(flaw));
-            let seed = faulty.unwrap_or_else(|| panic!("{flaw:?} is not found"));
+            let seed = faulty.unwrap_or_else(|| panic!("no seed finds the flaw {flaw:?}"));
             let Report { faults, overlaps, .. } = self.play(seed, Some(flaw), false);
             assert!(overlaps > 0, "{flaw:?}: {faults:?}");
             println!("{flaw:?}: {seed}: {}", faults[0]);
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    #[should_panic(expected = "Harmless is not found")]
+    #[should_panic(expected = "no seed finds the flaw Harmless")]
     fn a_flaw_that_no_seed_shows_is_a_failure() {
         Simulation::new(in_turn::<1_000>).assert_finds([Flaw::ActsTooLong, Flaw::Harmless], 100);
     }

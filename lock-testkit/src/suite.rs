@@ -24,12 +24,12 @@
 //!
 //! A trial has one process, one wall clock and a store that stays up. So it does not test `trusts_client_clock` and
 //! `node_failure`, nor what depends on chance: `Exclusion::BestEffort`, `fair: false`, and the race of
-//! `OwnerCheck::Racy`. It shows that tokens grow, but not what they survive, and that an entry without renewals ends,
-//! but not what a crash between two requests leaves behind.
+//! `OwnerCheck::Racy`. It shows that tokens grow, but not which failures they survive. It shows that an entry expires
+//! without renewals, but not what a crash between two requests leaves behind.
 //!
 //! The trials named `race` look for a write that lacks its condition. They can refute `OwnerCheck::Atomic`, but cannot
-//! prove it: they pause a call's future, which does not stop another task or thread, and they delay no request on its
-//! way. Only [the sweep](crate::sweep) shows that a late request does no harm.
+//! prove it. They only pause a call's future, which does not stop another task or thread, and does not delay a request
+//! that has been sent. Only [the sweep](crate::sweep) shows that a late request does no harm.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Disturbs each message of a backend in each way, and checks that its lock never has a holder too many.
+//! Disturbs each message of a backend in each way, and checks that its lock never has too many holders.
 //! After a short disturbance, each call that may retry must also succeed.
 //!
 //! The sweep plays a few short *plots* on real servers, and records their requests and pushes: the *positions*. Then it
@@ -52,10 +52,11 @@
 //! | `cancel` | the caller drops its future while the message travels |
 //! | `event:NAME` | a planned event that loses no data, such as a failover, happens while the message travels |
 //!
-//! A refusal needs the text of the script. So use a new Redis, or one whose scripts only sweeps of this process loaded.
+//! `refused` needs the text of the script, which the proxy sees only when a client loads it. So use a new Redis, or one
+//! into which only the sweeps of this process have loaded scripts.
 //!
-//! A backend needs only its addresses and its constructor. If the proxy does not know its protocol, it gets all
-//! disturbances of requests and replies except the errors.
+//! To sweep a backend, you need only its servers' addresses and its constructor. If the proxy does not know the
+//! protocol, the backend gets all disturbances of requests and replies except the errors.
 //!
 //! ```no_run
 //! # async fn connect(_: std::net::SocketAddr, _: std::time::Duration) -> lock_core::Result<lock_memory::Memory> { panic!() }

@@ -3,8 +3,8 @@ use super::protocol::Refusal;
 use super::request::Request;
 use super::rule::{Action, Armed, Rule, Sender};
 
-/// A fault of a request that is being described. [`Proxy::when`](super::Proxy::when) returns it. One of the methods
-/// that return [`Armed`] arms the fault.
+/// A builder for a fault that affects a request or its reply. [`Proxy::when`](super::Proxy::when) returns it. One of
+/// the methods that return [`Armed`] arms the fault.
 ///
 /// The fault applies to the next matching request, or to every matching request after [`every_time`](When::every_time).
 /// If several faults match a request, the one that was armed first applies.
@@ -65,7 +65,7 @@ impl When<'_> {
     }
 }
 
-/// A fault of a push that is being described. [`Proxy::when_pushed`](super::Proxy::when_pushed) returns it. One of the
+/// A builder for a fault that affects a push. [`Proxy::when_pushed`](super::Proxy::when_pushed) returns it. One of the
 /// methods that return [`Armed`] arms the fault.
 ///
 /// The fault applies to the next matching push, or to every matching push after [`every_time`](WhenPushed::every_time).

@@ -42,9 +42,9 @@ pub enum Anomaly {
     ///
     /// Assumption: reads and writes are recorded in the order in which the resource executed them.
     LostUpdate,
-    /// A resource accepted an older token after a newer one. If not every write to a resource has a token: it accepted
-    /// the write of an earlier holder after that of a later holder. A resource that checks tokens never does this.
-    /// Compare it with a resource that does not check them, to see what tokens prevent.
+    /// A resource accepted an older token after a newer one. If some writes have no token, the anomaly is that the
+    /// resource accepted the write of an earlier holder after that of a later holder. A resource that checks tokens
+    /// never does this. Compare it with a resource that does not check them, to see what tokens prevent.
     ///
     /// Assumption: the accepted writes have [the resource's own count](super::Hold::wrote_as), or are recorded in the
     /// order in which the resource accepted them. Of two holders without tokens, the later one is the one whose grant
@@ -63,9 +63,8 @@ pub enum Anomaly {
     /// Assumption: the waiter was the only one. If another client was granted the lock within the bound, this was not
     /// so, and the check reports no violation.
     LostWakeup,
-    /// The store counts fewer holds of an owner than there must be, or more than there can be. The difference between
-    /// the two limits comes from pending acquisitions and releases, those with unknown effect, and holds after their
-    /// deadlines.
+    /// The store counts fewer holds of an owner than there must be, or more than there can be. A hold may or may not be
+    /// counted while its acquisition or release is pending or has an unknown effect, and after its deadline.
     ///
     /// Assumption: the owner did nothing while the store was [read](super::History::found_count).
     CountCorruption,
@@ -117,14 +116,14 @@ impl Anomaly {
             Self::LostWakeup => "a waiter went on waiting after the lock had become free",
             Self::CountCorruption => "the store counted more or fewer holds of an owner than the owner had",
             Self::UnjustifiedBusy => "an acquire was refused as busy although the lock was free",
-            Self::DishonestOutcome => "an acquire or a release reported something else than what had happened",
+            Self::DishonestOutcome => "an acquire or a release reported something other than what had happened",
         }
     }
 
     /// Whether the protected data can be damaged. If not, the lock is safe, and only time is lost: a client waits for
     /// longer than it must, or for ever.
     ///
-    /// Data can be damaged not only when two clients act as holders. A token that is too great lets the resource accept
+    /// Two holders at once are not the only cause of damage. A token that is too great lets the resource accept
     /// an earlier holder's write. A stolen lock, or a count that is too low, is free while its holder relies on it. A
     /// client that gets a false answer keeps a result that no lock protected.
     #[must_use]
@@ -132,8 +131,8 @@ impl Anomaly {
         !matches!(self, Self::Stuck | Self::LostWakeup | Self::UnjustifiedBusy)
     }
 
-    /// Searches the events, which may be in any order. It takes O(n log n) steps, and for each permit one more
-    /// for each size that is in use.
+    /// Searches the events, which may be in any order. It takes O(n log n) steps. Each permit adds one step for each
+    /// semaphore size that is in use.
     ///
     /// There is one violation for each hold, write or answer that is wrong, together with the earlier event that it
     /// conflicts with. There is not one for each conflicting pair.

@@ -76,7 +76,7 @@ impl<'h, 'a> Group<'h, 'a> {
         });
     }
 
-    /// The fewest holds that prove that a further one with this mode is wrong; none if it is right.
+    /// The fewest holds that together exclude a new hold with this mode; none if they admit it.
     fn rivals_of(&self, mode: Mode) -> Vec<&'h Hold<'a>> {
         let admits = |others, mode| Predecessors { writers: 0, others }.admit(mode);
         let place = if mode.is_exclusive() { u32::MAX } else { rank(mode) };

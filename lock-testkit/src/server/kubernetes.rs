@@ -70,7 +70,7 @@ impl KubernetesCluster {
         &self.etcd
     }
 
-    /// The proxy before etcd, if the cluster was started [with one](KubernetesClusterBuilder::etcd_proxy).
+    /// The proxy in front of etcd, if the cluster was started [with one](KubernetesClusterBuilder::etcd_proxy).
     #[must_use]
     pub const fn etcd_proxy(&self) -> Option<&Proxy> {
         self.proxy.as_ref()

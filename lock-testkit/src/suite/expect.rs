@@ -90,7 +90,7 @@ pub(super) fn output<T>(ended: Result<T, JoinError>) -> T {
 /// The output of a step, which must end within `max_wait`.
 pub(super) async fn within<T>(max_wait: Duration, step: impl Display, future: impl Future<Output = T>) -> T {
     let ended = tokio::time::timeout(max_wait, future).await;
-    ended.unwrap_or_else(|_elapsed| panic!("{step}: expected to end within {max_wait:?}, got no end"))
+    ended.unwrap_or_else(|_elapsed| panic!("{step}: expected to end within {max_wait:?}, but it is still running"))
 }
 
 /// The output of a step, which must end soon.

@@ -19,8 +19,8 @@ pub trait Fixture: Send + Sync + 'static {
         mode.is_exclusive()
     }
 
-    /// How long after the end of a lease a client that has not watched it may still see it as held. It is zero, unless
-    /// the store's clock is coarser than a few milliseconds.
+    /// How long an expired lock may still appear held to a client that has not been watching the lock. This is zero,
+    /// unless the store's clock is coarser than a few milliseconds.
     fn expiry_lag(&self) -> Duration {
         Duration::ZERO
     }

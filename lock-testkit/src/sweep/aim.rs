@@ -7,7 +7,7 @@ use super::case::{Case, Position};
 use super::plot::{Plot, Step};
 use crate::fault::{Kind, Refusal};
 
-/// For each plot, the request that it is about: its client, its step, and its number from that step on.
+/// The main request of each plot: its client, its step, and its number from that step on.
 const AIMS: &[(&str, &str, usize, usize)] = &[
     ("free", "a", 1, 1),
     ("queue", "a", 4, 1),

@@ -12,7 +12,7 @@ use self::Step::{
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Plot {
     pub(super) name: &'static str,
-    /// That of all clients except the [`WRITER`].
+    /// The mode of all clients except the [`WRITER`].
     pub(super) mode: Mode,
     pub(super) steps: &'static [Step],
 }
@@ -128,7 +128,8 @@ pub(super) const PLOTS: &[Plot] = &[
     ),
     Plot::new("permit-force", ONE_OF_TWO, &[Acquire("a"), Force("a"), Try("b"), Notice, Release]),
     Plot::new("elect", Exclusive, &[Elect("a"), Elect("b"), Expire, Finish]),
-    // The first hold keeps the key in the client's memory, until a failure of `Visit` is older than its retry period.
+    // The first hold keeps the key in the client's memory, until a failure of `Visit` is older than the client's retry
+    // period.
     Plot::new("tasks", ONE_OF_TWO, &[Acquire("a"), Visit("a"), Outlast, WaitInEachMode("a"), Release, ServeAll]),
     Plot::new("crowd", Shared, &[Acquire("b"), Crowd("a"), Release, Acquire(WRITER), Release]),
 ];
@@ -183,13 +184,13 @@ pub(super) enum Step {
     AtLeastOnce(&'static str, Result<(), ()>),
     /// Starts to stand for election, and goes on in the background. The leader's job lasts until `Finish`.
     Elect(&'static str),
-    /// Acquires within a short limit, and releases.
+    /// Acquires within a short timeout, and releases.
     Visit(&'static str),
     /// Starts two readers, a permit and a writer, as far as the backend has these modes. Each releases by itself.
     WaitInEachMode(&'static str),
     /// Many readers acquire at the same moment, and each releases by itself.
     Crowd(&'static str),
-    /// Lets the jobs end that fail.
+    /// Lets the failing jobs end.
     Fail,
     /// Lets all jobs end, and lasts until their calls have returned.
     Finish,

@@ -74,7 +74,7 @@ pub(super) struct Run {
     pub(super) network: Network,
     pub(super) timeline: Timeline,
     checks: Checks,
-    /// Those of the set's second key, of the job's record, or of the other keys of a batch.
+    /// The checks of the set's second key, of the job's record, or of the other keys of a batch.
     others: Vec<Checks>,
     guards: Mutex<VecDeque<Held>>,
     /// The guards whose grants a forced release has ended.
@@ -120,7 +120,7 @@ impl Run {
                 Locks::with_options(backend, Options::new().with_label(name).with_unavailable_after(retry_period));
             clients.insert(name, Client { locks, owner: Owner::random(), cancel: Notify::new() });
         }
-        // All keys have one hash tag, so that one event in a Redis Cluster meets all runs.
+        // All keys have one hash tag, so that one event in a Redis Cluster affects all runs.
         let name = format!("{{sweep}}{:016x}", fastrand::u64(..));
         let key_of = |end: &str| LockKey::new(format!("{name}{end}")).map_err(io::Error::other);
         let (key, jobs) = (key_of("")?, Jobs::new(ttl));

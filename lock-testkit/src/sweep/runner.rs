@@ -69,7 +69,7 @@ impl Runner {
         run.finish().await
     }
 
-    /// Plays cases that have the same planned event. An event meets every run on the servers, so no others may run.
+    /// Plays cases that have the same planned event. An event affects every run on the servers, so no others may run.
     pub(super) async fn play_with(self: &Arc<Self>, event: &str, cases: &[Case]) -> io::Result<Vec<Outcome>> {
         let runs = try_join_all(cases.iter().map(|case| self.connect(case.clone()))).await?;
         // A client may treat a new connection differently from one that has been in use.
@@ -117,7 +117,7 @@ impl Runner {
 }
 
 /// Waits for up to half a second until the machine has time for another run. On an overloaded machine the requests
-/// would miss their limits, and the runs would leave their recorded course.
+/// would time out, and the runs would differ from their recordings.
 async fn idle_core() -> io::Result<()> {
     let cores = thread::available_parallelism()?.get();
     for _ in 0..25 {

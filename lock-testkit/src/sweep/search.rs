@@ -15,24 +15,24 @@ use super::status::{self, Status};
 use super::target::Target;
 use super::timeline::lock;
 
-/// How many of the millions of cases a sweep with a time limit keeps in memory. They last for hours.
+/// How many of the millions of cases a sweep with a time limit keeps in memory. Playing them takes hours.
 const MAX_CASES: usize = 100_000;
 
 /// Which cases to play. By default these are all cases with one disturbance.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Sweep {
-    /// How many disturbances a case has at most; 1 unless set. Each further one follows the one before it, so it also
-    /// meets the requests that repair a failure. A case has at most one planned event.
+    /// How many disturbances a case has at most; 1 unless set. Each further disturbance comes after the previous one,
+    /// so it can also affect the requests that repair a failure. A case has at most one planned event.
     pub depth: usize,
-    /// For how long cases start at each depth above 1, or until all are played unless set. The order is random, and
-    /// prefers disturbances that follow each other closely.
+    /// For how long the sweep starts new cases at each depth above 1. By default it plays all cases. The order is
+    /// random, and prefers disturbances that follow each other closely.
     pub time: Option<Duration>,
-    /// Plays one of this many cases, selected by their names; 1 unless set.
+    /// Plays one in this many cases, selected by their names; 1 unless set.
     pub one_in: u64,
-    /// Disturbs only the request that each plot is about, in each way; false unless set. These are about twelve cases
-    /// for a plot, and the same ones in every run. It requires a depth of 1. With an unknown protocol there are twice
-    /// as many, because the first request of a call may be a read.
+    /// Disturbs only the main request of each plot, in each way; false unless set. This gives about twelve cases for
+    /// each plot, and the same ones in every sweep. It requires a depth of 1. An unknown protocol has twice as many
+    /// cases, because the first request of a call may be a read.
     pub is_aimed: bool,
     /// Plays only this plot; all unless set.
     pub plot: Option<String>,
@@ -53,8 +53,8 @@ pub struct Sweep {
 pub struct Report {
     /// For each depth from 1, the number of runs in which all disturbances happened.
     pub runs: Vec<usize>,
-    /// The number of cases that did not reach one of their positions, in two runs if all cases of depth 1 are played,
-    /// and in one run otherwise.
+    /// The number of cases that did not reach one of their positions. A case gets two attempts if all cases of depth 1
+    /// are played, and one attempt otherwise.
     pub unreached: usize,
     /// The number of runs without a violation that were played again: a case that was not reached, or an undisturbed
     /// plot in which a call failed.
@@ -86,8 +86,8 @@ impl Sweep {
     ///
     /// # Errors
     ///
-    /// `InvalidInput` for an unknown plot, or an aimed sweep of a greater depth. Otherwise if a client cannot connect,
-    /// a plot does not work without a disturbance, or a planned event fails.
+    /// `InvalidInput` for an unknown plot, or an aimed sweep of a greater depth. Another error if a client cannot
+    /// connect, a plot does not work without a disturbance, or a planned event fails.
     ///
     /// # Cancel safety
     ///
@@ -134,7 +134,7 @@ impl Sweep {
             [event] if known.contains(&event) => {
                 Ok(runner.play_with(event, std::slice::from_ref(&case)).await?.remove(0))
             }
-            _ => Err(invalid(format!("a case can have one event of {known:?} here"))),
+            _ => Err(invalid(format!("a case can have at most one event, which must be one of {known:?}"))),
         }
     }
 

@@ -30,8 +30,8 @@ pub trait Target: Send + Sync + 'static {
         &[]
     }
 
-    /// Carries out one of the [`events`](Target::events), on a thread that may block. The disturbed messages travel on
-    /// when this calls `resume`, or else when it returns.
+    /// Carries out one of the [`events`](Target::events), on a thread that may block. The proxies forward the held
+    /// messages when this method calls `resume`, or else when it returns.
     ///
     /// # Errors
     ///

@@ -63,7 +63,7 @@ impl ApiServer {
         self.plain.addr()
     }
 
-    /// The server's program. The others of Kubernetes, such as `kube-scheduler`, are usually beside it.
+    /// The server's program. Other programs, such as `kube-scheduler`, are usually in the same directory.
     #[must_use]
     pub fn program(&self) -> &Path {
         &self.program

@@ -27,7 +27,8 @@ const CONCESSIONS: &str = "max_client_conn = 1000\nignore_startup_parameters = e
 /// LISTEN, session locks and prepared statements.
 ///
 /// It accepts 1,000 clients and ignores the parameter `extra_float_digits`, which `sqlx` sets. A new installation does
-/// neither, so test with [`default_settings`](PgBouncerBuilder::default_settings) what must work everywhere.
+/// neither, so use [`default_settings`](PgBouncerBuilder::default_settings) to test code that must work with any
+/// installation.
 ///
 /// The program is `pgbouncer` on PATH or in `/usr/sbin`, or the one in the variable `HASP_PGBOUNCER`. It needs Linux.
 ///

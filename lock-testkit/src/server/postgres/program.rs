@@ -33,8 +33,8 @@ impl Programs {
             }
             let named = named.display();
             return Err(missing(format!(
-                "{VARIABLE} is `{named}`, which is not a directory with initdb and postgres; set it to the directory of the \
-                 server's programs, or unset it"
+                "{VARIABLE} is `{named}`, which is not a directory with initdb and postgres; set it to the directory \
+                 of the server's programs, or unset it"
             )));
         }
         newest_version(debian)

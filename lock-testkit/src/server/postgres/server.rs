@@ -196,7 +196,7 @@ impl PostgresServer {
     }
 
     /// Disconnects this replica from its primary, without closing the connection. It misses all changes from now on. If
-    /// it is synchronous, commits on the primary wait. On a server that is no replica, it does nothing.
+    /// it is synchronous, commits on the primary wait. On a server that is not a replica, it does nothing.
     pub fn isolate(&self) {
         act::log(self.port(), "is cut off from its primary");
         self.link.iter().for_each(Proxy::black_hole);
@@ -213,7 +213,7 @@ impl PostgresServer {
     ///
     /// # Errors
     ///
-    /// If this server is no replica, or does not accept writes within 10 s.
+    /// If this server is not a replica, or does not accept writes within 10 s.
     pub fn promote(&self) -> io::Result<()> {
         act::log(self.port(), "is promoted");
         self.query("SELECT pg_promote()").map(drop)
@@ -312,7 +312,7 @@ impl PostgresServerBuilder {
         self
     }
 
-    /// Lets each commit on the primary wait for this replica, also when the replica has ended.
+    /// Makes each commit on the primary wait for this replica, even after the replica has ended.
     pub fn synchronous(mut self) -> Self {
         self.is_synchronous = true;
         self

@@ -77,7 +77,7 @@ impl RedisCluster {
         self.ask(&["CLUSTER", "KEYSLOT", key])
     }
 
-    /// The index of the node that is the master of a slot, by the view of the first node that answers.
+    /// The index of the node that is the master of a slot, according to the first node that answers.
     ///
     /// # Errors
     ///
@@ -192,8 +192,10 @@ impl RedisCluster {
         for node in self.iter() {
             while !condition(node).map_err(io::Error::other)? {
                 if deadline.remaining().is_zero() {
-                    let message =
-                        format!("not within {SETTLE_TIMEOUT:?}: {what}; the log of {node:?}:\n{}", node.log()?);
+                    let message = format!(
+                        "expected within {SETTLE_TIMEOUT:?} that {what}; the log of {node:?}:\n{}",
+                        node.log()?
+                    );
                     return Err(io::Error::new(io::ErrorKind::TimedOut, message));
                 }
                 thread::sleep(Duration::from_millis(25));

@@ -87,7 +87,7 @@ impl RedisSentinel {
         self.sentinels.iter().map(RedisServer::client_url).collect()
     }
 
-    /// The current master, by the first running sentinel.
+    /// The current master, according to the first running sentinel.
     ///
     /// # Errors
     ///
@@ -243,7 +243,8 @@ fn settle(node: &RedisServer, what: &str, condition: impl Fn() -> RedisResult<bo
     let deadline = Moment::now().saturating_add(SETTLE_TIMEOUT);
     while !condition().map_err(io::Error::other)? {
         if deadline.remaining().is_zero() {
-            let message = format!("not within {SETTLE_TIMEOUT:?}: {what}; the log of {node:?}:\n{}", node.log()?);
+            let message =
+                format!("expected within {SETTLE_TIMEOUT:?} that {what}; the log of {node:?}:\n{}", node.log()?);
             return Err(io::Error::new(io::ErrorKind::TimedOut, message));
         }
         thread::sleep(Duration::from_millis(10));

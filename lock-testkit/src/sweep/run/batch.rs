@@ -26,7 +26,7 @@ impl Run {
 
     async fn try_one(&self, client: &'static str, key: usize, checks: &Checks) {
         let wanted = lock_of(&self.clients[client].locks, &checks.key, Lease::renewed(self.ttl));
-        // A cancellation meets one caller of the batch, and the others go on.
+        // A cancellation affects one caller of the batch, and the others go on.
         let granted = if key == 1 {
             self.call(client, Retry::Never, wanted.try_acquire()).await
         } else {

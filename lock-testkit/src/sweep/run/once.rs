@@ -30,7 +30,7 @@ struct Success {
     at: Moment,
     /// The earliest end of its record.
     until: Moment,
-    /// That of the job's lock, if it has one.
+    /// Watches the job's lock, if the job has one.
     watch: Option<Watch>,
 }
 
@@ -85,7 +85,7 @@ impl Jobs {
 
 impl Run {
     pub(super) async fn call_at_most_once(self: Arc<Self>, client: &'static str) {
-        // It does not begin a pause that ends after its retry period.
+        // The client gives up early if its next pause would end after its retry period.
         let retry = Retry::within(self.ttl.saturating_sub(PAUSE));
         if let Some(answer) = self.call(client, retry, self.at_most_once(client, &self.clients[client].locks)).await {
             self.timeline.note(client, format_args!("{answer:?}"));

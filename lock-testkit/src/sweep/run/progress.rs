@@ -48,7 +48,7 @@ pub(super) enum Retry {
     Never,
     /// Its retry period is longer than any disturbance.
     Always,
-    /// Until this limit of its caller or its lease.
+    /// It retries until this moment, when its caller's timeout or its lease ends.
     Until(Moment),
 }
 
@@ -58,7 +58,7 @@ impl Retry {
     }
 
     pub(super) fn while_held(guard: &LockGuard) -> Self {
-        // It does not begin a pause that ends after the deadline.
+        // The client gives up early if its next pause would end after the deadline.
         Self::within(guard.remaining().saturating_sub(PAUSE))
     }
 
@@ -98,7 +98,7 @@ impl Run {
         self.failed(client, &error);
         let wrong = match error.kind() {
             _ if self.is_excused(&error) => return None,
-            ErrorKind::TimedOut if self.network.replies_to(client) == replies => "blames a holder without an answer",
+            ErrorKind::TimedOut if self.network.replies_to(client) == replies => "reports `TimedOut` without any reply",
             ErrorKind::Unavailable | ErrorKind::TimedOut if retry.is_over() => return None,
             ErrorKind::Unavailable if elapsed >= RETRY_PERIOD => {
                 self.overdue(healthy, format_args!("{client} still fails after {elapsed:.1?}: {error:?}"));
@@ -136,7 +136,7 @@ impl Run {
         }
     }
 
-    /// Whether this error is right, however patient its call is.
+    /// Whether this error is acceptable even from a call that must retry.
     fn is_excused(&self, error: &Error) -> bool {
         let may_end = !self.case.plot.has_election();
         match error.kind() {

@@ -37,7 +37,7 @@ impl Run {
     pub(super) async fn crowd(&self, client: &'static str) {
         let wanted = &self.wanted_by(client, Lease::renewed(self.ttl));
         let readers = (0..CROWD).map(|number| async move {
-            // A cancellation meets every second reader, and the others go on.
+            // A cancellation affects every second reader, and the others go on.
             let granted = if number % 2 == 0 {
                 self.call(client, Retry::Always, wanted.acquire()).await
             } else {
