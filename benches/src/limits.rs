@@ -12,7 +12,7 @@ use lock_workloads::workload::Workload::{self, Contended, Handover, Herd, Leases
 use self::Bound::{AtLeast, AtMost, PerCore};
 use self::Value::{Figure, Growth, RatioTo, RelativeTo};
 use crate::comparison::data::Measurement;
-use crate::table::{Medium, good, wrong};
+use crate::table::{good, table, wrong};
 use crate::workload_table::title;
 
 /// A limit for a value of a strategy.
@@ -146,7 +146,6 @@ const fn limit(workload: Workload, at: Option<u32>, of: &'static str, value: Val
 }
 
 /// The limits whose values were measured.
-#[derive(Default)]
 pub(crate) struct Checked(Vec<CheckedLimit>);
 
 struct CheckedLimit {
@@ -209,8 +208,8 @@ impl Checked {
     }
 
     /// A row for each limit; none if nothing was measured that has a limit.
-    pub(crate) fn table(&self, medium: Medium) -> Option<Table> {
-        let mut table = medium.table(["workload", "lock", "value", "limit", "goal", "measured", "verdict"]);
+    pub(crate) fn table(&self) -> Option<Table> {
+        let mut table = table(["workload", "lock", "value", "limit", "goal", "measured", "verdict"]);
         for checked in &self.0 {
             let CheckedLimit { limit, measured, repeated } = checked;
             let figures = limit.workload.info().figures;
@@ -362,10 +361,10 @@ mod tests {
             [(1.2, 14.0, 800.0, true), (1.4, 14.0, 800.0, false), (1.2, 14.1, 800.0, false), (1.2, 14.0, 749.0, false)]
         {
             let checked = Checked::new(&[handover(ratio), herd(reads), tasks(256, 1e3), tasks(4_096, pairs)]);
-            let table = checked.table(Medium::File).unwrap();
+            let table = checked.table().unwrap();
             assert_eq!((table.row_count(), checked.all_met()), (3, all_met), "{table}");
         }
-        assert!(Checked::new(&[]).table(Medium::File).is_none(), "a value that was not measured has no row");
+        assert!(Checked::new(&[]).table().is_none(), "a value that was not measured has no row");
     }
 
     #[test]
@@ -388,7 +387,7 @@ mod tests {
     fn a_goal_is_printed_and_fails_no_check() {
         for (ratio, is_reached) in [(1.2, true), (1.25, false)] {
             let checked = Checked::new(&[handover(ratio)]);
-            let table = checked.table(Medium::File).unwrap().to_string();
+            let table = checked.table().unwrap().to_string();
             assert!(checked.all_met() && table.contains("at most 1.2 "), "{table}");
             assert_eq!(table.contains("not reached"), !is_reached, "{table}");
         }

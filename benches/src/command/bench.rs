@@ -66,7 +66,7 @@ pub(crate) struct Bench {
     /// it is out of bounds in two of these repeats, too.
     #[arg(long)]
     check: bool,
-    /// Write the tables also into this file, which is docs/figures.md, in place of those of an earlier run.
+    /// Also write the workloads' tables to this file, which is docs/figures.md. They replace those of an earlier run.
     #[arg(long, value_name = "FILE")]
     docs: Option<PathBuf>,
     #[command(flatten)]
@@ -133,13 +133,13 @@ impl Bench {
         }
         let Runner { strategies, progress, failures, .. } = runner;
         if !self.output.json {
-            if let Some(table) = limits.table(Medium::Output) {
+            if let Some(table) = limits.table() {
                 progress.print(format_args!("{table}\n"));
             }
             progress.print(format_args!("Figures written to {}", path.display()));
         }
         if let Some((path, parts)) = page {
-            let renewed = figures_page::renew(parts, &environment, &all, &limits);
+            let renewed = figures_page::renew(parts, &environment, &all);
             fs::write(path, renewed).map_err(|error| format!("{}: {error}", path.display()))?;
         }
         let promises_exclusion = |name: &str| {

@@ -105,15 +105,6 @@ fn the_table_of_other_libraries_follows_from_the_measured_figures() {
     }
 }
 
-#[test]
-fn the_page_counts_the_missed_limits_and_goals() {
-    let rows = table("figures.md", "workload");
-    let count = |column: usize, text| rows.iter().filter(|row| row[column].contains(text)).count();
-    let (limits, goals) = (rows.len(), count(4, "at "));
-    let sentence = format!("misses {} of {limits} limits and {} of {goals} goals", count(6, "MISSED"), count(4, "not"));
-    assert!(read("performance.md").replace('\n', " ").contains(&sentence), "the run {sentence}");
-}
-
 /// The main figure of a row in the generated table of a workload.
 fn median(workload: &str, name: &str) -> f64 {
     let row = table("figures.md", workload).into_iter().find(|row| row[0] == name).unwrap();
