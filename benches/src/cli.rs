@@ -49,7 +49,7 @@ Exit codes:
   0   everything is as documented
   1   a lock broke or held contrary to the documentation, or a fault was inconclusive
   64  the command line or a driver is wrong, or a server's program is missing
-  69  another error, such as a folder that cannot be written
+  69  another error, such as a directory that cannot be written
   130 Ctrl-C ended the run";
 
 #[derive(Debug, Subcommand)]

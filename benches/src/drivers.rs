@@ -94,7 +94,7 @@ impl Named {
         };
         let store = store.map_err(|problem| Misuse(format!("the driver `{name}` {problem}")))?;
         let mut driver = Driver::of_shell(name, store, &self.command);
-        // `./x` has changed to the project's folder.
+        // `./x` has changed to the project's directory.
         if let Some(folder) = std::env::var_os("HASP_CALLER_FOLDER") {
             driver.folder = folder.into();
         }

@@ -10,7 +10,7 @@ use lock_lab::failure::Failure;
 /// Where the results of a run go.
 #[derive(Debug, Args)]
 pub(crate) struct Output {
-    /// The folder for the results. Each run adds files with the next number [default: target/hasp].
+    /// The directory for the results. Each run adds files with the next number [default: target/hasp].
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     /// Print JSON on standard output instead of tables.
@@ -18,12 +18,12 @@ pub(crate) struct Output {
     pub(crate) json: bool,
 }
 
-/// The folder for the results of a run.
+/// The directory for the results of a run.
 #[derive(Debug)]
 pub(crate) struct Results(PathBuf);
 
 impl Output {
-    /// Creates the folder, and checks that files can be created there. Call this before the run, which may take
+    /// Creates the directory, and checks that files can be created there. Call this before the run, which may take
     /// minutes.
     ///
     /// # Errors
@@ -34,7 +34,7 @@ impl Output {
             || PathBuf::from(std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into())).join("hasp");
         let folder = self.out.clone().unwrap_or_else(default);
         fs::create_dir_all(&folder).and_then(|()| tempfile::tempfile_in(&folder)).map_err(|error| {
-            format!("cannot write results to {}: {error}; choose a folder with --out", folder.display())
+            format!("cannot write results to {}: {error}; choose a directory with --out", folder.display())
         })?;
         Ok(Results(folder))
     }

@@ -72,7 +72,7 @@ impl ServerOptions {
                 checked = existing.check() => checked?,
             }
             if evictions.has_unknown_memory(&existing) {
-                eprintln!("warning: a Redis does not tell its free memory (INFO); if it fills up, it may evict keys");
+                eprintln!("warning: a Redis does not report its free memory (INFO); if it fills up, it may evict keys");
             }
             // The command handles Ctrl-C itself, so that it can report what it has done.
             command(existing.clone()).await

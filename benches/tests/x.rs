@@ -26,7 +26,7 @@ struct Machine {
     folder: TempFolder,
     /// What cargo prints when it builds the tests.
     messages: String,
-    /// The time limit of a test program.
+    /// The timeout of a test program.
     seconds: u32,
 }
 

@@ -22,7 +22,7 @@ cd "$folder/repository"
 mapfile -t crates < <(grep -L '^publish = false' -- */Cargo.toml | xargs -n 1 dirname)
 cargo package --quiet --no-verify "${crates[@]/#/--package=}"
 
-# Below this folder, the packages take the place of the registry's crates.
+# Below this directory, the packages take the place of the registry's crates.
 mkdir -p "$folder/packages/.cargo" "$folder/packages/program/src"
 cd "$folder/packages"
 echo '[patch.crates-io]' >.cargo/config.toml

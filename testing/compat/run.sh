@@ -62,7 +62,7 @@ read_options() {
     done
 }
 
-# Writes the files of the commit $2 into the folder of the version $1, unless they are there.
+# Writes the files of the commit $2 into the directory of the version $1, unless they are there.
 unpack() {
     local tree=$SCRATCH/$1
     if ! git cat-file -e "$2^{commit}" 2>/dev/null; then

@@ -35,8 +35,8 @@ use crate::workload_table::table_of;
 /// 10 to 20 minutes.
 ///
 /// A missed limit is printed, and changes the exit code only with --check. A lock that breaks although no fault was
-/// injected always does, unless its page says that it may. If a workload fails, the others still run, and the command
-/// reports an error at the end.
+/// injected always makes the command fail, unless its page says that it may break. If a workload fails, the others
+/// still run, and the command reports an error at the end.
 ///
 /// The figures are also written as JSON lines, in a format that benchmarks of other lock libraries can use, too.
 #[derive(Debug, Args)]
@@ -59,11 +59,11 @@ pub(crate) struct Bench {
     /// Measure much less, only to see that the benchmark works. The figures then mean little.
     #[arg(long)]
     quick: bool,
-    /// For tests: measure almost nothing, with long limits.
+    /// For tests: measure almost nothing, with long timeouts.
     #[arg(long, hide = true)]
     tiny: bool,
-    /// Exit with 1 if a limit is missed. What is out of bounds is measured again up to three times, and is missed if
-    /// it is out of bounds in two of these repeats, too.
+    /// Exit with 1 if a limit is missed. A result beyond its limit is measured again up to three times, and counts as
+    /// missed if two of these repeats are beyond the limit, too.
     #[arg(long)]
     check: bool,
     /// Also write the workloads' tables to this file, which is docs/figures.md. They replace those of an earlier run.

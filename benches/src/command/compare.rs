@@ -43,7 +43,7 @@ pub(crate) struct Compare {
     /// Measure only two workloads, and play eight faults: half a minute, for a demonstration.
     #[arg(long)]
     quick: bool,
-    /// For tests: measure almost nothing, with long limits.
+    /// For tests: measure almost nothing, with long timeouts.
     #[arg(long, hide = true)]
     tiny: bool,
     /// Measure every workload at every size, and play all faults: up to 25 minutes.

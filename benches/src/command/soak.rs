@@ -32,16 +32,17 @@ pub(crate) struct Soak {
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u8).range(1..=64))]
     #[arg(conflicts_with_all = ["replays", "verbose", "history"])]
     runtimes: Option<u8>,
-    /// Stop holders this often at random points, for longer than their leases, and count the updates that are lost. Only
-    /// for strategies on PostgreSQL, whose holders can write in fenced transactions; there are no other faults.
+    /// Pause holders this many times at random points, for longer than their leases, and count the updates that are
+    /// lost. Only for strategies on PostgreSQL, whose holders can write in fenced transactions; there are no other
+    /// faults.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     #[arg(conflicts_with_all = ["runtimes", "seconds", "replays", "verbose", "history"])]
     pauses: Option<u32>,
     /// The seed of the first round; each further round has the next number [default: random].
     #[arg(long)]
     seed: Option<u64>,
-    /// How often to repeat the failed round at most, to find fewer faults that still cause the failure [default: 40, or
-    /// 0 for a documented anomaly].
+    /// The maximum number of replays of the failed round, to find fewer faults that still cause the failure
+    /// [default: 40, or 0 for a documented anomaly].
     #[arg(long, value_name = "COUNT")]
     replays: Option<usize>,
     /// Print the steps of every round.

@@ -16,8 +16,8 @@ use crate::exit::Misuse;
 /// each message and each disturbance: the message or its reply is lost or late, the server refuses it, the connection
 /// is cut, the caller is cancelled, or a planned failover happens. A rival tries to acquire the lock all the time.
 ///
-/// A reply may also end in its middle, and the server may briefly pause writes or be away. Each call that may retry
-/// must succeed all the same, and a job must run once.
+/// A reply may also be cut off halfway, and the server may briefly pause writes or be down. Each call that may retry
+/// must still succeed, and a job must run once.
 ///
 /// A failure prints its time line, and the command that repeats it. The exit code is then 1.
 #[derive(Debug, Args)]
@@ -43,7 +43,7 @@ pub(crate) struct Sweep {
     /// How long to play random runs of depth 2, in addition to all of depth 1 [default: 1200].
     #[arg(long, default_value_t = 1200, hide_default_value = true, requires = "depth")]
     seconds: u32,
-    /// Play only the aimed sweep, as CI does: each disturbance at the one request that each plot is about.
+    /// Play only the aimed sweep, as CI does: apply each disturbance only to the main request of each plot.
     #[arg(long, conflicts_with = "depth")]
     quick: bool,
     /// Play one case and print its time line, such as `queue` or `extend,a/EVALSHA/1/late:2`.

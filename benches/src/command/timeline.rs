@@ -23,7 +23,7 @@ use crate::table::wants_colours;
 /// the store says about the lock. `--` marks the fault: what this command did to processes, servers, clocks and the
 /// network. `!!` marks the damage. On a terminal, the time line is shortened to one screen, and each gap is marked.
 #[derive(Debug, Args)]
-#[command(override_usage = "./x timeline [OPTIONS] --strategy <NAME> <ID>\n       ./x timeline --docs <FOLDER>")]
+#[command(override_usage = "./x timeline [OPTIONS] --strategy <NAME> <ID>\n       ./x timeline --docs <DIR>")]
 pub(crate) struct Timeline {
     /// The fault, such as S19. `./x list` describes all faults.
     #[arg(value_name = "ID", required_unless_present = "docs")]
@@ -39,9 +39,9 @@ pub(crate) struct Timeline {
     /// Also draw the main steps, and write the picture to this file.
     #[arg(long, value_name = "FILE")]
     svg: Option<PathBuf>,
-    /// Draw the time lines that the pages in this folder show, and write them to its folder `images`. The name of a
-    /// picture says what to play: `images/S19-redis-token.svg`.
-    #[arg(long, value_name = "FOLDER", conflicts_with_all = ["id", "strategy", "stores", "full", "svg"])]
+    /// Draw the time lines that the pages in this directory show, and write them to its subdirectory `images`. The name
+    /// of a picture says what to play: `images/S19-redis-token.svg`.
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["id", "strategy", "stores", "full", "svg"])]
     docs: Option<PathBuf>,
 }
 
@@ -62,7 +62,7 @@ impl Timeline {
     }
 }
 
-/// Draws every time line that the pages in the folder show.
+/// Draws every time line that the pages in the directory show.
 async fn draw_all(folder: &Path) -> Result<u8, Failure> {
     let (program, images) = (std::env::current_exe()?, folder.join("images"));
     fs::create_dir_all(&images).map_err(|error| format!("cannot create {}: {error}", images.display()))?;

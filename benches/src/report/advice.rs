@@ -37,7 +37,7 @@ const USE_WHEN: [(&str, &str); 16] = [
     ("zookeeper", "as etcd, or Curator and kazoo use the same locks"),
     ("kubernetes", "a program in a cluster needs a leader or a job, and there is no other store"),
     ("postgres-lease", "the data is in PostgreSQL, and a paused holder must not write to it"),
-    ("postgres-advisory", "there may be no table for locks, and two holders at once only waste work"),
+    ("postgres-advisory", "you may not create a table for locks, and two holders at once only waste work"),
     ("local", "all holders are on one Linux machine, and there is no server"),
     ("memory", "all holders are in one process, and in tests"),
     ("naive-setnx-expire", NEVER),
@@ -68,13 +68,13 @@ pub(crate) fn claim(findings: &Findings<'_>) -> Vec<Text> {
         claim.push(vec![words(subject), words(" stops a holder that was paused ("), play("S07", paused), words(").")]);
     }
     if let Some(fenced) = find(&|name| findings.held("S07+f", name)) {
-        let advice = "Where two holders at once mean damage, take a strategy with a fencing token, and a resource that \
-                      checks it (";
+        let advice = "Where two holders at once would damage data, use a strategy with a fencing token, and a \
+                      resource that checks it (";
         claim.push(vec![words(advice), play("S07+f", fenced), words(").")]);
     }
     if let Some(cost) = findings.pair("redis-token") {
         claim.push(vec![
-            words("Where they only mean wasted work, one Redis is enough: a lock costs "),
+            words("Where they would only waste work, one Redis is enough: a lock costs "),
             Piece::Figure(ratio_range(cost.spread, " to ")),
             words(" times its raw commands."),
         ]);

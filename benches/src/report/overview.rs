@@ -88,7 +88,7 @@ impl<'a> Overview<'a> {
 fn store(findings: &Findings<'_>, strategy: &StrategyInfo) -> String {
     match findings.store(&strategy.name) {
         None if strategy.group == StrategyGroup::Memory => "in the process".to_owned(),
-        None if strategy.group == StrategyGroup::Local => "in a folder, no sync".to_owned(),
+        None if strategy.group == StrategyGroup::Local => "directory, no sync".to_owned(),
         None => String::new(),
         // Its locks are only in the memory of the server, whatever the settings are.
         Some(store) if strategy.name == "postgres-advisory" => {

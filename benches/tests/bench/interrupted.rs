@@ -14,7 +14,7 @@ use crate::program::program;
 #[test]
 fn a_run_that_is_interrupted_or_killed_leaves_nothing_behind() {
     for signal in [Signal::SIGINT, Signal::SIGKILL] {
-        // All processes of the run inherit this TMPDIR, and create their folders in it.
+        // All processes of the run inherit this TMPDIR, and create their directories in it.
         let (folder, results) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         // All faults, so that the run does not end by itself.
         let mut run = program(&["faults", "--strategy", "local,redis-token,etcd,zookeeper,postgres-lease"])
@@ -34,7 +34,7 @@ fn a_run_that_is_interrupted_or_killed_leaves_nothing_behind() {
         assert!(!run.wait().unwrap().success());
         block_until(&format!("no process is left after {signal}"), || processes_of_the_run(folder.path()).is_empty());
         let left = || fs::read_dir(folder.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect::<Vec<_>>();
-        block_until(&format!("no folder is left after {signal}"), || left().is_empty());
+        block_until(&format!("no directory is left after {signal}"), || left().is_empty());
     }
 }
 

@@ -12,9 +12,9 @@ pub(crate) fn lock_bench(arguments: &[&str]) -> Ended {
     finish(&mut program(arguments))
 }
 
-/// As `lock_bench`, with results in a folder that is removed afterwards.
+/// As `lock_bench`, with results in a directory that is removed afterwards.
 pub(crate) fn with_results(arguments: &[&str]) -> Ended {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a directory");
     finish(program(arguments).arg("--out").arg(folder.path()))
 }
 

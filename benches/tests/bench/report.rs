@@ -32,7 +32,7 @@ struct Run {
 
 /// All tests share it, because it is slow.
 static RUN: LazyLock<Run> = LazyLock::new(|| {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a directory");
     let out = folder.path().join("a/new/folder");
     let (stdout, stderr) =
         lock_bench(["compare".as_ref(), "--quick".as_ref(), "--tiny".as_ref(), "--out".as_ref(), out.as_os_str()]);
@@ -55,7 +55,7 @@ fn lock_bench<const N: usize>(arguments: [&OsStr; N]) -> (String, String) {
     (stdout, stderr)
 }
 
-/// The report of a comparison, in a folder of its own.
+/// The report of a comparison, in a directory of its own.
 struct Page {
     url: String,
     _folder: TempDir,
@@ -63,9 +63,9 @@ struct Page {
 
 impl Page {
     fn of(comparison: &Value) -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("a directory");
         let json = folder.path().join("compare.json");
-        fs::write(&json, comparison.to_string()).expect("the folder can be written");
+        fs::write(&json, comparison.to_string()).expect("the directory can be written");
         lock_bench(["report".as_ref(), json.as_os_str()]);
         Self { url: format!("file://{}", folder.path().join("compare.html").display()), _folder: folder }
     }

@@ -33,7 +33,7 @@ struct Servers {
 
 const PASSWORD: &str = "hunter2";
 
-/// A user that has the rights which a lock needs, and only for the keys of a run. The server logs what it refuses.
+/// A user that has the permissions that a lock needs, and only for the keys of a run. The server logs what it refuses.
 const USER: [&str; 11] = [
     "ACL",
     "SETUSER",
@@ -41,7 +41,7 @@ const USER: [&str; 11] = [
     "on",
     ">hunter2",
     "~*hasp-compare-*",
-    // The strategies test their rights with these keys.
+    // The strategies test their permissions with these keys.
     "~hasp*-probe-*",
     "%R~hasp:*connect",
     "&*hasp-*",

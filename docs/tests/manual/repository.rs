@@ -13,7 +13,7 @@ pub(crate) fn pages() -> Vec<PathBuf> {
     files(Path::new("")).into_iter().filter(|file| file.extension() == Some(OsStr::new("md"))).collect()
 }
 
-/// All files in a folder, except hidden ones and those that cargo builds.
+/// All files in a directory, except hidden ones and those that cargo builds.
 pub(crate) fn files(folder: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
     for entry in fs::read_dir(root().join(folder)).unwrap() {

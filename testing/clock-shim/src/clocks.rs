@@ -19,8 +19,9 @@ const HEAD_START: Duration = Duration::from_secs(3600);
 /// an hour behind, and [`Slot::prove`] detects it. If the shim fails to convert a wait, the wait lasts for an hour and
 /// not for unnoticed milliseconds.
 ///
-/// The offsets are in a temporary folder. It is removed when this value and all its slots are dropped. If this process
-/// is killed, the folder stays behind; its name starts with `hasp-clock-`. Two `Clocks` are independent of each other.
+/// The offsets are in a temporary directory. It is removed when this value and all its slots are dropped. If this
+/// process is killed, the directory stays behind; its name starts with `hasp-clock-`. Two `Clocks` are independent of
+/// each other.
 ///
 /// The [rules for stepping clocks](crate#rules-for-stepping-clocks) say when to call `step` and `suspend`.
 #[derive(Debug)]
@@ -34,19 +35,19 @@ impl Clocks {
     ///
     /// # Errors
     ///
-    /// If the operating system refuses; `InvalidInput` if the path of the temporary folder contains `:` or `;`,
+    /// If the operating system refuses; `InvalidInput` if the path of the temporary directory contains `:` or `;`,
     /// which separate paths in `LD_LIBRARY_PATH`.
     pub fn start() -> io::Result<Self> {
         let folder = tempfile::Builder::new().prefix("hasp-clock-").tempdir()?;
         Self::start_with(folder.path().to_owned(), Some(folder), HEAD_START)
     }
 
-    /// Like [`start`](Clocks::start), but in an existing folder. The caller removes the folder when the last process
-    /// under the shim has ended.
+    /// Like [`start`](Clocks::start), but in an existing directory. The caller removes the directory when the last
+    /// process under the shim has ended.
     ///
     /// # Errors
     ///
-    /// As for [`start`](Clocks::start); `AlreadyExists` if the folder already contains clocks.
+    /// As for [`start`](Clocks::start); `AlreadyExists` if the directory already contains clocks.
     pub fn start_in(folder: &Path) -> io::Result<Self> {
         Self::start_with(folder.to_owned(), None, HEAD_START)
     }

@@ -6,7 +6,7 @@ use tempfile::TempDir;
 
 use crate::table::Table;
 
-/// The preloaded library. It is copied into the lab's folder, so that a run survives a `cargo clean`.
+/// The preloaded library. It is copied into the lab's directory, so that a run survives a `cargo clean`.
 const LIBRARY: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/libhasp_clock.so"));
 
 pub(crate) const LIBRARY_NAME: &str = "libhasp_clock.so";
@@ -16,12 +16,12 @@ pub(crate) const LIBRARY_NAME: &str = "libhasp_clock.so";
 pub(crate) struct Shared {
     pub(crate) table: Table,
     pub(crate) folder: PathBuf,
-    /// The same folder, if it must be removed with this value.
+    /// The same directory, if it must be removed with this value.
     _own: Option<TempDir>,
 }
 
 impl Shared {
-    /// Writes the file of offsets and the library into a folder.
+    /// Writes the file of offsets and the library into a directory.
     pub(crate) fn start(folder: PathBuf, own: Option<TempDir>) -> io::Result<Self> {
         if folder.as_os_str().as_encoded_bytes().iter().any(|byte| b":;".contains(byte)) {
             let message = format!(

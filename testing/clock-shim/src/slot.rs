@@ -49,7 +49,7 @@ impl Slot {
     #[must_use]
     pub fn env(&self) -> [(&'static str, OsString); 4] {
         [
-            // The loader splits this variable at spaces, so the folder has to be in the other one.
+            // The loader splits this variable at spaces, so the directory has to be in the other one.
             (PRELOAD, before(LIBRARY_NAME.into(), env::var_os(PRELOAD))),
             (SEARCH_PATH, before(self.shared.folder.clone(), env::var_os(SEARCH_PATH))),
             (layout::FILE_VARIABLE, self.shared.file().into_os_string()),

@@ -28,7 +28,8 @@ impl Table {
         // The kernel fills the file with zeros, and allocates only the pages that are used.
         file.set_len(layout::BYTES as u64)?;
         let access = ProtFlags::PROT_READ | ProtFlags::PROT_WRITE;
-        // SAFETY: a new mapping touches no memory that is in use, and no process truncates a file in a private folder.
+        // SAFETY: a new mapping touches no memory that is in use, and no process truncates a file in a private
+        // directory.
         let words = unsafe { mmap(None, LENGTH, access, MapFlags::MAP_SHARED, file, 0) }?.cast();
         let table = Self { words };
         table.word(layout::MAGIC_AT).store(layout::MAGIC, Ordering::SeqCst);

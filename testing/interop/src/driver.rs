@@ -10,7 +10,7 @@ use std::time::Duration;
 use lock_core::Moment;
 use lock_testkit::Process;
 
-/// The limit for an answer. It is long enough for a busy machine, and shorter than the long lease of the trials.
+/// The timeout for an answer. It is long enough for a busy machine, and shorter than the long lease of the trials.
 const ANSWER_LIMIT: Duration = Duration::from_secs(60);
 
 /// A driver that has started and is connected.

@@ -66,7 +66,7 @@ fn excludes(fixture: &Fixture, client: &ForeignClient, holding: Side) {
     assert_eq!(other.answer(), "ok");
     assert_eq!(holder.ask("try", &name), "busy");
     assert_eq!(other.ask("release", &name), "ok");
-    // Not `try`, for which the driver of etcdctl has a time limit.
+    // Not `try`, for which the driver of etcdctl has a timeout.
     assert_eq!(holder.ask("acquire", &name), "ok");
     assert_eq!(holder.ask("release", &name), "ok");
 }

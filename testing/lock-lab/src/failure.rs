@@ -39,8 +39,7 @@ pub struct NotPlayable(pub &'static str);
 
 impl NotPlayable {
     /// The fault stops, restarts, configures or reads a server, or sets its clock.
-    pub const NO_CONTROL: Self =
-        Self("this fault needs control of the server, and yours is only used as any client uses it");
+    pub const NO_CONTROL: Self = Self("this fault needs control of the server, but the run is only a client of yours");
     /// The fault guards a counter in Redis, whichever store has the lock.
     pub(crate) const NO_REDIS: Self = Self("this fault needs redis-server, which is missing");
     /// The scenario is not among those for drivers.

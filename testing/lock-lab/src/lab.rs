@@ -94,7 +94,7 @@ impl Lab {
         &self.program
     }
 
-    /// The folder for the files of scenarios.
+    /// The directory for the files of scenarios.
     pub(crate) fn folder(&self) -> &Path {
         self.folder.path()
     }

@@ -200,7 +200,7 @@ async fn read_redis(
 }
 
 async fn connect(url: &str) -> RedisResult<MultiplexedConnection> {
-    // No time limit, because a stopped server must not count as one that does not run.
+    // No timeout, because a stopped server must not count as one that does not run.
     let config = AsyncConnectionConfig::new().set_response_timeout(None).set_connection_timeout(None);
     redis::Client::open(url)?.get_multiplexed_async_connection_with_config(&config).await
 }

@@ -48,7 +48,7 @@ impl Play<'_> {
         steps.retain(|step| (start..=end).contains(&step.t_ns));
         steps.extend(self.figures.iter().filter(|figure| figure.is_too_much()).map(|figure| {
             let Figure { of, value, at_most } = figure;
-            let text = format!("{of}: {value}, but at most {} are right", at_most.unwrap_or_default());
+            let text = format!("{of}: {value}, but at most {} are allowed", at_most.unwrap_or_default());
             Step::new(end, Who::All, EventKind::Harm, text)
         }));
         steps.sort_by_key(|step| step.t_ns);

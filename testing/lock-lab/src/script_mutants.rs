@@ -88,7 +88,7 @@ impl Counts {
 impl fmt::Display for Counts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { found, hung, equivalent, left, stale } = self;
-        write!(f, "{} made, {found} found ({hung} by the time limit), ", self.made())?;
+        write!(f, "{} made, {found} found ({hung} by a timeout), ", self.made())?;
         write!(f, "{equivalent} equivalent, {left} left; {stale} stale lines")
     }
 }

@@ -62,7 +62,7 @@ pub struct Network {
     pub port: u16,
     /// The oldest major and minor version, unless the strategies check it themselves.
     pub oldest: Option<(u32, u32)>,
-    /// The strategy that tests the rights on a user's own servers.
+    /// The strategy that tests the permissions on a user's own servers.
     pub tested_by: Kind,
     /// Changes the URL of a user's own server, so that all keys belong to the run with this name.
     pub url_of_run: fn(url: &str, run: &str) -> String,
@@ -132,7 +132,7 @@ pub trait Running: Any + Send + Sync {
     ///
     /// If the server does not tell it.
     fn wall_clock(&self) -> io::Result<Duration> {
-        Err(io::Error::other("this store does not tell its time"))
+        Err(io::Error::other("this store does not report its time"))
     }
 
     /// The etcd that has its data.

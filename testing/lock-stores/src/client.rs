@@ -100,7 +100,7 @@ pub trait Consensus: Sync {
 
     /// The time since 1970 by the server's wall clock.
     async fn wall_clock(&self, _urls: &[String]) -> Result<Duration, Failure> {
-        Err("this store does not tell its time".into())
+        Err("this store does not report its time".into())
     }
 }
 

@@ -16,7 +16,7 @@ use crate::kind::Store;
 pub struct Deployment {
     store: Store,
     servers: Vec<Server>,
-    /// The folder of a store that has no servers.
+    /// The directory of a store that has no servers.
     folder: Option<String>,
     is_existing: bool,
 }
@@ -34,7 +34,7 @@ impl Deployment {
         Self { is_existing: false, ..Self::existing(store, servers) }
     }
 
-    /// For strategies that keep their locks in this folder.
+    /// For strategies that keep their locks in this directory.
     pub(crate) fn folder(folder: &Path) -> Self {
         Self { folder: Some(folder.display().to_string()), ..Self::private(Store::Folder, []) }
     }

@@ -19,7 +19,7 @@ pub struct Driver {
     pub store: Store,
     /// The program and its first arguments. The address and the lease follow.
     pub command: Vec<String>,
-    /// The folder in which it runs.
+    /// The directory in which it runs.
     pub folder: PathBuf,
     /// What the lab's check has found.
     pub found: Found,

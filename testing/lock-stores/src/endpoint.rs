@@ -1,4 +1,4 @@
-//! The address of a strategy's store, and the limits of a client.
+//! The address of a strategy's store, and the timeouts of a client.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -6,18 +6,18 @@ use std::time::Duration;
 
 use lock_memory::Memory;
 
-/// The addresses of a store, and the limits of a client.
+/// The addresses of a store, and the timeouts of a client.
 #[derive(Clone)]
 #[allow(clippy::exhaustive_structs, reason = "the caller decides every field")]
 pub struct Endpoint {
     /// The addresses of the store's servers, or of proxies in front of them. One of etcd is
-    /// `http://user:password@host:port/prefix`, and one of ZooKeeper `host:port/path`. For `local` it is the folder.
+    /// `http://user:password@host:port/prefix`, and one of ZooKeeper `host:port/path`. For `local` it is the directory.
     pub urls: Vec<String>,
     /// The table of `memory`. Clients with the same table share their locks.
     pub memory: Memory,
     /// The longest time for one request. ZooKeeper's client uses it only if `session` is set.
     pub request_limit: Duration,
-    /// Whether our strategies keep their own limit instead, which grows while the store is slow.
+    /// Whether our strategies keep their own timeout instead, which grows while the store is slow.
     pub has_default_limit: bool,
     /// The session timeout of ZooKeeper, or how long a session of PostgreSQL may be idle; the default if none.
     pub session: Option<Duration>,
@@ -46,7 +46,7 @@ pub enum RedisAccess {
 }
 
 impl Endpoint {
-    /// These addresses, and a request limit of one second.
+    /// These addresses, and a request timeout of one second.
     #[must_use]
     pub fn new(urls: Vec<String>, memory: &Memory) -> Self {
         let request_limit = Duration::from_secs(1);
@@ -63,7 +63,7 @@ impl Endpoint {
         }
     }
 
-    /// Gives `options` the request limit, unless they keep their own.
+    /// Gives `options` the request timeout, unless they keep their own.
     pub(crate) fn limited<O>(&self, options: O, with_limit: fn(O, Duration) -> O) -> O {
         if self.has_default_limit { options } else { with_limit(options, self.request_limit) }
     }

@@ -55,7 +55,7 @@ impl Kind {
     pub const DRIVER: Group = |kind| matches!(kind, Self::Driver(_));
     /// All holders and the store are in one process.
     pub const IN_PROCESS: Group = |kind| kind.store() == Store::Process;
-    /// In a folder that the processes of one machine share.
+    /// In a directory that the processes of one machine share.
     pub const LOCAL: Group = |kind| kind.store() == Store::Folder;
     /// Without a server, and so without a network.
     pub const NO_SERVER: Group = |kind| kind.store().adapter().network.is_none();
@@ -132,7 +132,7 @@ impl Kind {
 pub enum Store {
     /// In the process's memory.
     Process,
-    /// In a folder of this machine.
+    /// In a directory of this machine.
     Folder,
     /// On one Redis server.
     Redis,

@@ -17,8 +17,8 @@ pub struct Library {
     pub store: Store,
     /// How its driver uses it, in half a line.
     summary: &'static str,
-    /// The command that starts its driver. `{fetched}` stands for the folder into which `./x` fetches and builds the
-    /// libraries, `{drivers}` for the folder of the drivers' sources, and `{program}` for this program.
+    /// The command that starts its driver. `{fetched}` stands for the directory into which `./x` fetches and builds the
+    /// libraries, `{drivers}` for the directory of the drivers' sources, and `{program}` for this program.
     command: &'static [&'static str],
     version: Version,
 }

@@ -1,4 +1,4 @@
-//! The folder that the processes of one machine share.
+//! The directory that the processes of one machine share.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ impl Client for LocalClient {
         Ok(Arc::new(Local::open_with(at.url(), at.limited(Options::new(), Options::with_request_limit)).await?))
     }
 
-    /// A run never uses a folder of the user, and its own folder is removed as a whole.
+    /// A run never uses a directory of the user, and its own directory is removed as a whole.
     async fn remove(&self, _: &[String], _: &str) -> Result<usize, Failure> {
         Ok(0)
     }

@@ -18,7 +18,7 @@ const ALL: &[(Kind, &str, &str, &str)] = &[
     (Kind::Memory, "memory", "hasp-Memory",
         "a table in the process"),
     (Kind::Local, "local", "hasp-Local",
-        "the name of a file in a folder, changed by rename"),
+        "the name of a file in a directory, changed by rename"),
     (Kind::SetnxExpire, "naive-setnx-expire", "hasp-SetnxExpire",
         "SETNX, then EXPIRE; GET, compare, DEL"),
     (Kind::GetSet, "naive-getset", "hasp-GetSet",

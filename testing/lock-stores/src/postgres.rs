@@ -66,7 +66,7 @@ impl Client for PostgresClient {
         let create = format!("CREATE SCHEMA \"{run}\"");
         let created = log_in(url).await?.execute(create.as_str()).await;
         created.map(drop).map_err(|error| {
-            format!("postgres: cannot create a schema ({error}); grant the user the right to CREATE in the database")
+            format!("postgres: cannot create a schema ({error}); grant the user the permission CREATE on the database")
                 .into()
         })
     }

@@ -67,7 +67,7 @@ impl Client for ZooKeeperClient {
         created.map(drop).map_err(|error| {
             let remedy = match error {
                 ZooKeeperError::NoNode => "create the path after the last host, or leave it out",
-                ZooKeeperError::NoAuth => "grant all users the right to create nodes there, or name another path",
+                ZooKeeperError::NoAuth => "grant all users permission to create nodes there, or name another path",
                 _ => "check the servers",
             };
             format!("zookeeper: cannot create a node at {hosts} ({error}); {remedy}").into()

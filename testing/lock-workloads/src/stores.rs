@@ -55,7 +55,7 @@ impl Stores {
         Self { servers, has_long_limits: false }
     }
 
-    /// The same stores. With long limits, their clients wait for the replies of a busy machine.
+    /// The same stores. With long timeouts, their clients wait for the replies of a busy machine.
     pub(crate) fn with_long_limits(&self, has_long_limits: bool) -> Self {
         Self { has_long_limits, ..self.clone() }
     }
@@ -114,7 +114,7 @@ impl Stores {
         let mut endpoint = Endpoint::new(urls, memory);
         if self.has_long_limits {
             endpoint.request_limit = Duration::from_secs(10);
-            // Its client uses the limit only with a session.
+            // Its client uses the timeout only with a session.
             endpoint.session = (store == Store::ZooKeeper).then_some(Duration::from_secs(30));
         }
         endpoint
@@ -173,8 +173,8 @@ impl Stores {
     }
 }
 
-/// What a server's settings achieve. A private server has its files in the temporary folder, and a sync costs nothing if
-/// that is in memory.
+/// What a server's settings achieve. A private server has its files in the temporary directory, and a sync costs
+/// nothing if that is in memory.
 fn durability(client::Durability { synced, settings }: client::Durability, is_private: bool) -> Durability {
     let is_in_memory = || statfs(&std::env::temp_dir()).is_ok_and(|folder| folder.filesystem_type() == TMPFS_MAGIC);
     if synced && is_private && is_in_memory() {

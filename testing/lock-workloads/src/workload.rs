@@ -164,7 +164,7 @@ impl Workload {
             Self::Loss | Self::Renewal if matches!(strategy.kind(), Kind::PostgresAdvisory) => false,
             // The server does not end a Lease, so there is no end to measure from.
             Self::Loss | Self::Takeover if Kind::KUBERNETES(strategy.kind()) => false,
-            // With thousands of tasks, the other stores do not answer within the request limit.
+            // With thousands of tasks, the other stores do not answer within the request timeout.
             Self::Throughput if at > Some(256) => matches!(strategy.kind().store(), Store::Process | Store::Redis),
             // All strategies use the same keeper, so one of each server is enough.
             Self::Leases => match strategy.name() {

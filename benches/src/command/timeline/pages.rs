@@ -1,5 +1,5 @@
-//! The pictures of plays that the pages of the documentation show. They are in the folder `images`, and their names say
-//! what to play: `S07f-etcd.svg` shows S07+f with etcd.
+//! The pictures of plays that the pages of the documentation show. They are in the directory `images`, and their names
+//! say what to play: `S07f-etcd.svg` shows S07+f with etcd.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -8,7 +8,7 @@ use std::path::Path;
 use lock_lab::failure::Failure;
 use lock_lab::scenario::{Scenario, catalogue};
 
-/// The names of the files in `images` that the pages in this folder, and in its folders, refer to.
+/// The names of the files in `images` that the pages in this directory, and in its subdirectories, refer to.
 pub(super) fn images(folder: &Path) -> Result<BTreeSet<String>, Failure> {
     let mut images = BTreeSet::new();
     for entry in fs::read_dir(folder).map_err(|error| format!("{}: {error}", folder.display()))? {

@@ -107,7 +107,7 @@ pub(crate) enum StrategyGroup {
     Consensus,
     /// In PostgreSQL.
     Postgres,
-    /// In a folder of one machine.
+    /// In a directory of one machine.
     Local,
     /// In one process.
     Memory,

@@ -118,7 +118,7 @@ fn table(workload: &WorkloadInfo, measured: &[&Measurement], groups: &[Group<'_>
     let unit = workload.unit(&workload.main);
     html! {
         details {
-            summary { "The same as numbers" }
+            summary { "The same data as a table" }
             table.numbers {
                 thead {
                     tr {

@@ -40,7 +40,7 @@ pub(super) fn method(findings: &Findings<'_>) -> Markup {
         p {
             "All figures, faults and recordings of this page: "
             a download="compare.json.gz" href=(download(run)) { "compare.json.gz" }
-            ". " code { "./x report compare.json" } " makes this page again."
+            ". " code { "./x report compare.json" } " recreates this page."
         }
     }
 }
@@ -75,7 +75,7 @@ fn noise(run: &Comparison) -> Markup {
         h3 { "Noise" }
         p.note {
             "The highest round divided by the lowest, for the ratios to the floor. A difference between two strategies "
-            "that is smaller than this says nothing."
+            "that is smaller than this may be noise."
         }
         table.numbers {
             thead { tr { (heads(&["workload"])) (number_heads(&["usual", "worst"])) (heads(&["of"])) } }

@@ -22,9 +22,9 @@ pub(super) fn timelines(findings: &Findings<'_>) -> Markup {
     let others = findings.run.faults.iter().filter(|cell| !is_telling(cell));
     html! {
         p {
-            "Recorded while the faults were played. These show the most; "
-            a href="#faults" { "each cell of the matrix" } " opens its own here. Time is to scale between the hatched "
-            "stretches, in which nothing happened."
+            "Recorded while the faults were played. These are the most instructive; "
+            a href="#faults" { "each cell of the matrix" } " opens its time line here. Time is to scale between "
+            "the hatched stretches, in which nothing happened."
         }
         (legend())
         @for cell in others { (timeline(findings, cell, false)) }

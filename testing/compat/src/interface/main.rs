@@ -1,7 +1,7 @@
 //! Lists everything that programs may rely on, one line for each thing, and compares such listings.
 //!
-//! `compat-interface list TARGET FOLDER` reads the workspace in the current folder, with the docs and the programs that
-//! cargo has built in `TARGET`. `compat-interface compare RELEASED FOLDER` fails if a released line no longer holds.
+//! `compat-interface list TARGET DIR` reads the workspace in the current directory, with the docs and the programs that
+//! cargo has built in `TARGET`. `compat-interface compare RELEASED DIR` fails if a released line no longer holds.
 
 mod hasp;
 mod help;
@@ -25,7 +25,7 @@ fn main() -> ExitCode {
     let result = match arguments.as_slice() {
         [command, target, folder] if command == "list" => list(target.as_ref(), folder.as_ref()),
         [command, released, folder] if command == "compare" => compare(released.as_ref(), folder.as_ref()),
-        _ => Err("usage: compat-interface list TARGET FOLDER | compare RELEASED FOLDER".into()),
+        _ => Err("usage: compat-interface list TARGET DIR | compare RELEASED DIR".into()),
     };
     let Err(error) = result else { return ExitCode::SUCCESS };
     eprintln!("{error}");

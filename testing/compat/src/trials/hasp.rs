@@ -150,8 +150,8 @@ impl SharedLock {
         Running::start(&mut hasp)
     }
 
-    /// Runs a `hasp` that must change nothing. Before 0.1.2 no option raises its request limit, so it runs again, twice
-    /// at most, if the store has not answered. Every answer counts.
+    /// Runs a `hasp` that must change nothing. Before 0.1.2 no option raises its request timeout, so it runs again,
+    /// twice at most, if the store has not answered. Every answer counts.
     fn ask(&self, version: Version, arguments: &str, command: &[&str]) -> Running {
         for _ in 0..2 {
             let mut hasp = self.start(version, arguments, command);

@@ -20,7 +20,7 @@ impl Version {
         !matches!(self, Self::Released("0.1.0" | "0.1.1"))
     }
 
-    /// The program of this name in cargo's folder, without the user's variables.
+    /// The program of this name in cargo's directory, without the user's variables.
     pub(crate) fn program(self, name: &str) -> Command {
         let file = match self {
             Self::Released(release) => format!("{name}-{}", release.replace('.', "_")),

@@ -160,12 +160,12 @@ impl LockSpec {
     }
 }
 
-/// The limits of a client.
+/// The timeouts of a client.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Limits {
     /// The longest time for one request.
     pub(crate) request: Duration,
-    /// Whether the strategy keeps its own request limit and session timeout instead.
+    /// Whether the strategy keeps its own request timeout and session timeout instead.
     pub(crate) are_default: bool,
     /// The session timeout of ZooKeeper.
     pub(crate) session: Duration,

@@ -147,7 +147,7 @@ impl Resource {
 }
 
 async fn connect(url: &str) -> Result<MultiplexedConnection, Failure> {
-    // No time limit, because a scenario may delay a write in the network for any time.
+    // No timeout, because a scenario may delay a write in the network for any time.
     let config = AsyncConnectionConfig::new().set_response_timeout(None).set_connection_timeout(None);
     Ok(redis::Client::open(url)?.get_multiplexed_async_connection_with_config(&config).await?)
 }

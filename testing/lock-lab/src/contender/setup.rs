@@ -1,4 +1,4 @@
-//! A contender's name and limits.
+//! A contender's name and timeouts.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ pub(crate) struct Role<'a> {
     pub(crate) key: &'a str,
 }
 
-/// The limits and the threads of a contender.
+/// The timeouts and the threads of a contender.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Setup {
     pub(crate) limits: Limits,
@@ -30,7 +30,7 @@ pub(crate) struct Setup {
 }
 
 impl Setup {
-    /// Limits that are so long that no scenario reaches them.
+    /// Timeouts that are so long that no scenario reaches them.
     pub(crate) const fn lenient() -> Self {
         let session = Duration::from_secs(30);
         let limits = Limits {

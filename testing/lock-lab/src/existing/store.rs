@@ -67,7 +67,7 @@ impl ExistingStore {
     }
 }
 
-/// Acquires and releases a lock. This finds missing rights.
+/// Acquires and releases a lock. This finds missing permissions.
 async fn try_lock(kind: Kind, urls: Vec<String>, key: &str) -> Result<(), Failure> {
     let locks = Locks::with_options(ours::of(kind, &Endpoint::new(urls, &Memory::new())).await?, Options::new());
     let lock = locks.lock(key)?.with_lease(lock_core::Lease::fixed(Duration::from_secs(1)));

@@ -128,7 +128,7 @@ impl Case<'_> {
         self.lab.servers(self.store())
     }
 
-    /// A contender with long limits, at the lab's running servers.
+    /// A contender with long timeouts, at the lab's running servers.
     pub(crate) async fn contender(&self, name: &str) -> Result<Contender, Failure> {
         self.contender_with(name, Setup::lenient()).await
     }

@@ -62,7 +62,7 @@ pub(super) const DEMOTION: Need =
     REDIS.or("a server of this store cannot become a replica and then refuse the clients that it keeps");
 pub(super) const EVICTION: Need = REDIS.or("this store never discards stored data to make room");
 pub(super) const LATE_SYNC: Need =
-    REDIS.or("this store has a lock on its disk before it answers, or only in its memory; S36 restarts it");
+    REDIS.or("this store writes a lock to disk before it answers, or keeps it only in memory; S36 restarts it");
 pub(super) const TRANSACTIONS: Need = POSTGRES.or("the data is not in the store of this strategy's locks");
 
 // What the strategy must have.

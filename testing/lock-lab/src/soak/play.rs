@@ -21,7 +21,7 @@ use crate::scenario::case::Case;
 use crate::strategy::Strategy;
 use crate::strategy::kind::Kind;
 
-/// The time limit for a schedule, which normally takes far less.
+/// The timeout for a schedule, which normally takes far less.
 const LIMIT: Duration = Duration::from_secs(90);
 
 /// Plays schedules with one strategy, one after another, on the same servers.

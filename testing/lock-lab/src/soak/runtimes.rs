@@ -46,7 +46,7 @@ const ROUND: Duration = Duration::from_secs(3);
 const USERS: usize = 4;
 const KEYS: usize = 3;
 
-/// A call that takes longer counts as one that never ends, because leases are short and every wait has a limit.
+/// A call that takes longer counts as one that never ends, because leases are short and every wait has a timeout.
 const LIMIT: Duration = Duration::from_secs(30);
 
 /// The anomalies that a sound lock never shows.
@@ -121,7 +121,7 @@ impl SharedState {
         lock(&self.findings).push(text);
     }
 
-    /// Waits for a call. If the call does not end within the limit, adds a finding.
+    /// Waits for a call. If the call does not end within the timeout, adds a finding.
     async fn ends<T>(&self, what: &str, call: impl Future<Output = T>) -> Option<T> {
         let answer = timeout(LIMIT, call).await.ok();
         if answer.is_none() {
@@ -170,7 +170,7 @@ impl Round {
             let (shared, rng, ended) = (Arc::clone(shared), rng.fork(), ended.clone());
             thread::spawn(move || {
                 run_runtimes(&shared, number, rng);
-                // Nothing receives this if another runtime has exceeded the limit.
+                // Nothing receives this if another runtime has timed out.
                 let _ = ended.send(());
             });
         }

@@ -75,7 +75,7 @@ impl Target for ZooKeeper {
 
     async fn connect(&self, at: Vec<SocketAddr>, request_limit: Duration) -> Result<Arc<dyn Backend>> {
         let mut endpoint = endpoint(&at, request_limit, |addr| addr.to_string());
-        // A fixed lease of the plots lasts four request limits, and must fit into half of the session.
+        // A fixed lease of the plots lasts four request timeouts, and must fit into half of the session.
         endpoint.session = Some(request_limit * 10);
         self.0.backend(&endpoint).await
     }

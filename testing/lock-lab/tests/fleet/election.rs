@@ -212,7 +212,7 @@ pub(crate) async fn stand(Setup { client, candidate, wall, resign }: Setup) -> R
     });
     terms.await?;
     match locks.shutdown().await {
-        // With this request limit it gives up after a second, which a busy machine can take. The lease then expires.
+        // With this request timeout it gives up after a second, which a busy machine can take. The lease then expires.
         Err(error) if error.kind() == ErrorKind::Unavailable => Ok(()),
         ended => Ok(ended?),
     }

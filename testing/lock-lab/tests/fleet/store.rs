@@ -83,7 +83,7 @@ impl Servers {
         Ok(servers)
     }
 
-    /// A client without a proxy, whose limits leave time for a busy machine.
+    /// A client without a proxy, whose timeouts leave time for a busy machine.
     pub(crate) fn client(&self) -> Client {
         let (strategy, urls) = (strategy(self.kind).name().to_owned(), self.deployment.urls());
         Client { strategy, urls, way: self.way, limit: TEST_LIMIT / 6, session: SESSION }
@@ -116,7 +116,7 @@ pub(crate) struct Client {
     pub(crate) strategy: String,
     pub(crate) urls: Vec<String>,
     pub(crate) way: Way,
-    /// The limit of each request.
+    /// The timeout of each request.
     pub(crate) limit: Duration,
     /// The session timeout of ZooKeeper.
     pub(crate) session: Duration,

@@ -1,4 +1,4 @@
-//! The stores without a server: the memory of the process, and a folder.
+//! The stores without a server: the memory of the process, and a directory.
 
 use std::io;
 
@@ -19,7 +19,7 @@ pub(crate) const PROCESS: Adapter = Adapter {
 
 pub(crate) const FOLDER: Adapter = Adapter {
     name: "local",
-    software: "folder",
+    software: "directory",
     start: |_| Ok(Box::new(Serverless(Some(TempFolder::new("hasp-locks-")?)))),
     ..PROCESS
 };

@@ -97,7 +97,7 @@ pub fn reentrant(at: &Endpoint) -> ReentrantOptions {
     }
 }
 
-/// The limit for each node is long, because the machine may be busy.
+/// The timeout for each node is long, because the machine may be busy.
 pub async fn redlock(at: &Endpoint) -> Result<Redlock> {
     let connection = at.limited(ConnectionOptions::new(), ConnectionOptions::with_request_limit);
     let mut options = RedlockOptions::new().with_connection(connection);

@@ -86,7 +86,7 @@ pub(super) fn first_url(at: &Endpoint) -> Result<&str, Failure> {
     Ok(at.urls.first().ok_or("there is no address of a Redis")?)
 }
 
-/// Connects with the settings of `lock-redis`: RESP3, TCP_NODELAY, no time limit and no retries by the client library,
+/// Connects with the settings of `lock-redis`: RESP3, TCP_NODELAY, no timeout and no retries by the client library,
 /// and a buffer for 1,024 requests. Loads the scripts.
 pub(super) async fn connect(url: &str) -> Result<ConnectionManager, Failure> {
     connect_with(url, config()).await

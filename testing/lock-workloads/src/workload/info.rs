@@ -6,17 +6,20 @@ use crate::data::{FigureInfo, WorkloadInfo};
 /// A name, what it is, and its unit.
 type Figure = (&'static str, &'static str, &'static str);
 
-const OPS: Figure = ("ops", "how many there were in each round", "");
-const P50: Figure = ("p50_us", "the median: half of them took at most this long", "us");
+const OPS: Figure = ("ops", "the number of operations in each round", "");
+const P50: Figure = ("p50_us", "the median: half of the operations took at most this long", "us");
 const P95: Figure = ("p95_us", "95 % took at most this long", "us");
 const P99: Figure = ("p99_us", "99 % took at most this long", "us");
-const OPS_PER_S: Figure = ("ops_per_s", "how many there were per second", "1/s");
-const READS: Figure =
-    ("reads_per_op", "what the store received for each: reads from its sockets (Redis), messages or packets", "");
+const OPS_PER_S: Figure = ("ops_per_s", "the number of operations per second", "1/s");
+const READS: Figure = (
+    "reads_per_op",
+    "what the store received for each operation: reads from its sockets (Redis), messages or packets",
+    "",
+);
 const PAIRS: &[Figure] = &[P50, P95, P99, OPS_PER_S, READS, OPS];
 const PER_GRANT: Figure = ("per_grant_us", "the time from one grant to the next", "us");
 const FAIRNESS: Figure =
-    ("fairness", "Jain's index of the grants of each task: 1 if all got as many, near 0 if one got all", "");
+    ("fairness", "Jain's index of the grants of each task: 1 if all got the same number, near 0 if one got all", "");
 const SERVED: Figure = ("served", "how many tasks got the lock at least once", "");
 const MOST: Figure = ("most", "the most grants of one task", "");
 const LONGEST_WAIT: Figure = ("longest_wait_ms", "the longest time that a task waited", "ms");
@@ -140,8 +143,8 @@ impl Texts {
             },
             Workload::Renewal => Self {
                 title: "Holding many leases",
-                method: "One client holds leases that are renewed again and again. Measured is the client's processor \
-                         time in whole periods, divided by the renewals that the store confirmed in them. \
+                method: "One client holds leases that are renewed again and again. The figure is the client's \
+                         processor time in whole periods, divided by the renewals that the store confirmed in them. \
                          The floor renews as many keys with raw commands: a script \
                          for each key, all in one pipeline. One keep-alive renews all leases of an etcd client, and \
                          one request all those of a ZooKeeper session. Kubernetes needs a write for each.",
@@ -210,7 +213,7 @@ impl Texts {
                          replies, so each round trip takes this much longer. The floor is the raw pair through the \
                          same kind of proxy.",
                 parameter: Some("ms added to each round trip"),
-                figures: &[P50, P95, P99, ("round_trips", "the round trips of a pair that follow each other", ""), OPS],
+                figures: &[P50, P95, P99, ("round_trips", "the consecutive round trips of a pair", ""), OPS],
             },
             Workload::FarNode => Self {
                 title: "Redlock over two regions",

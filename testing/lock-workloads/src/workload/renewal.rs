@@ -72,7 +72,7 @@ impl Holding {
             Subject::Strategy(strategy) => {
                 let counted = with_flaw(strategy.backend(&through.endpoint).await?, renewals.clone());
                 let locks = Locks::with_options(counted, Options::new());
-                // With a limit, because one late reply leaves a key of `SetnxExpire` that never expires.
+                // With a timeout, because one late reply leaves a key of `SetnxExpire` that never expires.
                 let acquire =
                     async |name| locks.lock(name)?.with_lease(Lease::renewed(ttl)).acquire_within(STUCK_AFTER).await;
                 let guards: Vec<_> = stream::iter(&names).map(acquire).buffer_unordered(PARALLEL).try_collect().await?;

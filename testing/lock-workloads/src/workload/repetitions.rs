@@ -1,4 +1,4 @@
-//! A workload that uses all stores at once can overload a small machine, so that a store misses a request limit. Only
+//! A workload that uses all stores at once can overload a small machine, so that a request times out. Only
 //! the subject that had the outage is measured again, so the figures and errors of all others count.
 
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -88,7 +88,7 @@ async fn admit(writer: &Locks, clients: &[Locks], key: &LockKey, count: u32) -> 
         let released = handover::release(held).await?;
         let grants: Vec<_> = readers.join_all().await.into_iter().collect::<Result<_, _>>()?;
         let took = grants.iter().map(|(_, granted)| granted.ms_since(released)).fold(0.0, f64::max);
-        // All releases at once could exceed the request limit.
+        // All releases at once could exceed the request timeout.
         let releases = stream::iter(grants).map(|(guard, _)| AnyGuard::Ours(guard).release());
         releases.buffer_unordered(CLIENTS).try_collect::<()>().await?;
         Ok(took)

@@ -14,7 +14,7 @@ pub struct Size {
     /// milliseconds. For `loss` and `takeover` it is the ttl of the lease, for `leases` the time between two renewals.
     /// For `sharing` it is the time for the pairs of each mode.
     pub work: u32,
-    /// Whether it is the size for tests, which also has fewer tasks and longer request limits.
+    /// Whether it is the size for tests, which also has fewer tasks and longer request timeouts.
     pub is_tiny: bool,
 }
 

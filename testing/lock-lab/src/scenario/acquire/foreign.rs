@@ -16,7 +16,7 @@ pub(super) const SAME_OWNER: Scenario = Scenario {
     title: "two clients use the same owner id",
     steps: &[
         "A acquires the lock as owner 1, and reads the guarded counter.",
-        "B also tries as owner 1. Such ids meet if they are host name and pid, which two containers can share.",
+        "B also tries as owner 1. Such ids collide if they are host name and pid, which two containers can share.",
         "If B gets the lock, it adds one to the counter and releases the lock. If not, it undoes its attempt.",
         "C tries to acquire the lock, which A still holds.",
         "A writes the value that it read plus one, and releases the lock.",

@@ -21,7 +21,7 @@ pub(super) const LATE_ACQUIRE: Scenario = Scenario {
     title: "the acquire arrives after its client has given up",
     steps: &[
         "Without Hasp's driver, which would clean up, A tries to acquire the lock. The network delays the request.",
-        "A gives up at its request limit. The outcome is unknown to A, and A undoes nothing.",
+        "A gives up at its request timeout. The outcome is unknown to A, and A undoes nothing.",
         "The request arrives and takes the lock, although A no longer wants it. A is killed.",
         "Long after every lease has ended, a new client tries to acquire the lock.",
     ],

@@ -29,10 +29,7 @@ pub(super) const FAST_CLIENT: Scenario = Scenario {
     tolerated: &[Anomaly::RawOverlap],
     needs: &[need::PROCESSES],
     expected: &[
-        (
-            Kind::KUBERNETES,
-            Holds("clients go by their monotonic clocks and by the server's time, never by `renewTime`"),
-        ),
+        (Kind::KUBERNETES, Holds("clients use their monotonic clocks and the server's time, never `renewTime`")),
         (Kind::LOCAL, Holds("a lease ends by the time since the boot, which setting the date does not change")),
         (
             Kind::CLIENT_CLOCK,

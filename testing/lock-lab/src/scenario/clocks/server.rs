@@ -44,7 +44,7 @@ pub(super) const FORWARD: Scenario = Scenario {
     tolerated: &[Anomaly::RawOverlap],
     needs: &[need::SERVER, need::CLOCK_JUMPS],
     expected: &[
-        (Kind::KUBERNETES, Breaks("a new client goes by the server's time, and the jump exceeds its margin")),
+        (Kind::KUBERNETES, Breaks("a new client uses the server's time, and the jump exceeds its margin")),
         (
             |kind| kind == Kind::GetSet,
             Holds("the key has no ttl, and clients compare its expiry time with their own clocks"),
@@ -52,7 +52,7 @@ pub(super) const FORWARD: Scenario = Scenario {
         (Kind::ADVISORY, Holds("the lock lasts as long as its connection, whatever the time is")),
         (Kind::POSTGRES, Breaks("the table has the end of a lease as a wall-clock time, which has now passed")),
         (Kind::ONE_REDIS, Breaks("Redis stores the end of a key as a wall-clock time, and finds that it has passed")),
-        (Kind::REDLOCKS, Holds("one server of five is a minority; in S15, such a server decides")),
+        (Kind::REDLOCKS, Holds("one server of five is a minority; in S15, one such server decides the majority")),
     ],
     play: |case| forward(case).boxed(),
 };

@@ -20,22 +20,22 @@ pub(super) const FORGOTTEN: Scenario = Scenario {
     steps: &[
         "A acquires and releases the lock, so it is connected.",
         "The existing connections carry no more data. New connections work.",
-        "The lock is free, and A tries to acquire it. A must reconnect and get it within 3 s, six request limits.",
+        "The lock is free, and A tries to acquire it. A must reconnect and get it within 3 s, six request timeouts.",
     ],
     breaks_by: &[Anomaly::Stuck],
     tolerated: &[],
     needs: &[need::SERVER],
     expected: &[
-        (Kind::ETCD, Holds("if a request gets no answer within its limit, the client that sent it is replaced")),
+        (Kind::ETCD, Holds("if a request gets no answer within its timeout, the client that sent it is replaced")),
         (Kind::ZOOKEEPER, Holds("a connection that does not answer a ping is replaced, and the session continues")),
-        (Kind::ANY, Holds("if a request gets no answer within its limit, its connection is replaced")),
+        (Kind::ANY, Holds("if a request gets no answer within its timeout, its connection is replaced")),
     ],
     play: |case| forgotten(case).boxed(),
 };
 
 async fn forgotten(case: &Case<'_>) -> Result<(), Failure> {
     const REQUEST: Duration = Duration::from_millis(500);
-    /// The first attempt fails at the request limit, and so may its undo.
+    /// The first attempt fails at the request timeout, and so may its undo.
     const BOUND: Duration = Duration::from_secs(3);
 
     let a = case.contender_with("a", Setup::short_session().with_request_limit(REQUEST)).await?;

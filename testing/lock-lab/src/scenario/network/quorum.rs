@@ -68,7 +68,7 @@ pub(super) const MINORITY: Scenario = Scenario {
     title: "a client reaches only two of five nodes",
     steps: &[
         "The network drops everything between A and nodes 1, 2 and 3.",
-        "A tries to acquire the lock with a long lease. The attempt must fail within A's limits.",
+        "A tries to acquire the lock with a long lease. The attempt must fail within A's timeouts.",
         "B reaches all five nodes. It acquires and releases the lock.",
         "The network recovers, and A's late requests arrive. A new client must soon get the lock.",
     ],
@@ -77,7 +77,7 @@ pub(super) const MINORITY: Scenario = Scenario {
     needs: &[need::MAJORITY],
     expected: &[(
         Kind::REDLOCKS,
-        Holds("each node has a time limit, and a failed acquire is undone on every node, even on a silent one"),
+        Holds("each node has a timeout, and a failed acquire is undone on every node, even on a silent one"),
     )],
     play: |case| minority(case).boxed(),
 };

@@ -19,14 +19,14 @@ pub(super) const SLOW: Scenario = Scenario {
     name: "slow store",
     title: "a slow store answers each request after its timeout",
     steps: &[
-        "A has the default limits, and acquires the lock.",
+        "A has the default timeouts, and acquires the lock.",
         "From now on, each reply takes longer than A waits for a request.",
         "A must get a renewal through, and acquire a second lock.",
     ],
     breaks_by: &[Anomaly::Stuck],
     tolerated: &[],
     needs: &[need::SERVER],
-    expected: &[(Kind::ANY, Holds("a late reply makes the limit grow, and the deadline counts from the request"))],
+    expected: &[(Kind::ANY, Holds("a late reply makes the timeout grow, and the deadline counts from the request"))],
     play: |case| slow(case).boxed(),
 };
 

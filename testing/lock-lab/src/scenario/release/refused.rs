@@ -131,7 +131,7 @@ async fn cannot_save(case: &Case<'_>) -> Result<(), Failure> {
     let servers = PrivateServers::start(case, &[("dbfilename", DUMP), ("save", "3600 1")])?;
     let refuse = async |_: &Contender| {
         servers.each(|server| {
-            // No user, not even root, can rename a file over a folder that is not empty.
+            // No user, not even root, can rename a file over a directory that is not empty.
             log_action_on_store("the server can no longer write its snapshot");
             fs::create_dir_all(dump(server, DUMP)?.join("in-the-way"))?;
             Ok(server.command(&["BGSAVE"])?)
@@ -209,15 +209,15 @@ async fn no_master(case: &Case<'_>) -> Result<(), Failure> {
     lose_while_refused(case, &servers.deployment, refuse, heal).await
 }
 
-/// redis.io, "ACL": a user may publish on the channels that match its patterns, and loses that right without the
+/// redis.io, "ACL": a user may publish on the channels that match its patterns, and loses that permission without the
 /// pattern.
 pub(super) const NO_PUBLISH: Scenario = Scenario {
     id: "S26d",
-    name: "missing right to publish",
+    name: "missing permission to publish",
     title: "a lock is released after its user has lost permission to publish",
     steps: &[
         "A acquires the lock with a long lease (twice, if one owner may hold a lock more than once).",
-        "An administrator revokes the right to notify waiters (`ACL SETUSER default resetchannels -publish`).",
+        "An administrator revokes permission to notify waiters (`ACL SETUSER default resetchannels -publish`).",
         "A releases the lock. A is killed when it has an answer, so that it cannot repeat a refused request.",
         "A new client must get the lock long before A's lease would have ended.",
     ],
@@ -226,7 +226,7 @@ pub(super) const NO_PUBLISH: Scenario = Scenario {
     needs: &[
         need::SERVER,
         need::NOTIFICATIONS,
-        need::REDIS.or("this store's notifications need no right of their own"),
+        need::REDIS.or("this store's notifications need no separate permission"),
     ],
     expected: &[(
         Kind::ANY,

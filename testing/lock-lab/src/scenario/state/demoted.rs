@@ -86,7 +86,7 @@ async fn hand_over(case: &Case<'_>, master: &RedisServer, replica: &RedisServer)
         .await
 }
 
-/// Retries a renewal after each error, as the keeper does. Returns whether it succeeded within the limit.
+/// Retries a renewal after each error, as the keeper does. Returns whether it succeeded within the timeout.
 async fn renew(held: &RemoteHold) -> Result<bool, Failure> {
     const PAUSE: Duration = Duration::from_millis(50);
 

@@ -107,7 +107,7 @@ pub(super) const FLUSH: Scenario = Scenario {
             Kind::KUBERNETES,
             Breaks("a deleted Lease looks like a released one, and A would learn this only from a renewal"),
         ),
-        (Kind::LOCAL, Breaks("the folder no longer has A's lock, and A would learn this only from a renewal")),
+        (Kind::LOCAL, Breaks("the directory no longer has A's lock, and A would learn this only from a renewal")),
         (Kind::ONE_REDIS, Breaks("the server no longer knows A's lock, and A would learn this only from a renewal")),
         (Kind::REDLOCKS, Breaks("a majority does not help if every server has lost the lock")),
         (Kind::CONSENSUS, Breaks("the members agree on a deletion as on every other write")),

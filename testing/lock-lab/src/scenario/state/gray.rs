@@ -65,7 +65,7 @@ pub(super) const SILENT: Scenario = Scenario {
     steps: &[
         "A acquires the lock with a short, renewed lease.",
         "Every server is paused (SIGSTOP). Connections stay open, but no server answers.",
-        "A's guard must say \"lost\" by A's own clock. B's attempt to acquire the lock must fail within B's limit.",
+        "A's guard must say \"lost\" by A's own clock. B's attempt to acquire the lock must fail within B's timeout.",
         "The servers resume, and the lease has ended, but nothing reaches A. A new client must get the lock.",
         "A checks its guard once more, and acts if the guard says \"held\".",
     ],
@@ -73,9 +73,12 @@ pub(super) const SILENT: Scenario = Scenario {
     tolerated: &[Anomaly::RawOverlap],
     needs: &[need::SERVER],
     expected: &[
-        (Kind::KUBERNETES, Holds("A's deadline needs no answer, and every call has a limit")),
-        (Kind::ONE_REDIS, Holds("A's deadline needs no answer, every call has a limit, and the ttl runs on in Redis")),
-        (Kind::REDLOCKS, Holds("as with one Redis, A's deadline needs no answer, and every call has a limit")),
+        (Kind::KUBERNETES, Holds("A's deadline needs no answer, and every call has a timeout")),
+        (
+            Kind::ONE_REDIS,
+            Holds("A's deadline needs no answer, every call has a timeout, and the ttl runs on in Redis"),
+        ),
+        (Kind::REDLOCKS, Holds("as with one Redis, A's deadline needs no answer, and every call has a timeout")),
         (Kind::ADVISORY, Holds("A's renewals get no answer, and its deadline needs none")),
         (Kind::POSTGRES, Holds("as with Redis, A's deadline needs no answer, and the lease runs on in the table")),
         (
@@ -101,7 +104,7 @@ pub(super) const BUSY: Scenario = Scenario {
         "A acquires the lock with a short, renewed lease.",
         "Another client runs an endless script on every server. After 50 ms, each server answers BUSY to all others.",
         "(PostgreSQL: a transaction of another client has locked the table, as some changes of tables do.)",
-        "A's guard must say \"lost\" by A's own clock. B's attempt to acquire the lock must fail within B's limit.",
+        "A's guard must say \"lost\" by A's own clock. B's attempt to acquire the lock must fail within B's timeout.",
         "The scripts are killed, and the lease has ended, but nothing reaches A. A new client must get the lock.",
         "A checks its guard once more, and acts if the guard says \"held\".",
     ],
@@ -114,7 +117,7 @@ pub(super) const BUSY: Scenario = Scenario {
             Holds("BUSY says nothing about the lock, so A retries the renewal until its deadline, and no longer"),
         ),
         (Kind::REDLOCKS, Holds("as with one Redis, A retries the renewal until its deadline, and no longer")),
-        (Kind::ADVISORY, CannotApply("the lock is in no table that another client could lock")),
+        (Kind::ADVISORY, CannotApply("the lock is not in a table that another client could lock")),
         (
             Kind::POSTGRES,
             Holds(

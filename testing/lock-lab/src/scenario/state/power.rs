@@ -103,7 +103,7 @@ async fn play(case: &Case<'_>, fsync: &str, crash: Crash) -> Result<(), Failure>
     new_client_tries(case, &servers.deployment()).await
 }
 
-/// The append-only file that grows. Since Redis 7, there are several files in their own folder.
+/// The append-only file that grows. Since Redis 7, there are several files in their own directory.
 fn append_only_file(folder: &Path) -> Result<PathBuf, Failure> {
     let files = fs::read_dir(folder.join("appendonlydir"))?;
     let mut paths = files.map(|file| file.map(|file| file.path())).collect::<Result<Vec<_>, _>>()?.into_iter();

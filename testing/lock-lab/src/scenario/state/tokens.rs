@@ -69,7 +69,7 @@ pub(super) const CLOCK_BACK: Scenario = Scenario {
     needs: &[
         need::SERVER,
         need::FENCING_TOKEN,
-        need::WALL_CLOCK.or("this strategy's tokens come from no clock; S43 loses their source"),
+        need::WALL_CLOCK.or("this strategy's tokens do not come from a clock; S43 loses their source"),
     ],
     expected: &[(
         |kind| Kind::REDIS(kind) || Kind::POSTGRES(kind),

@@ -40,15 +40,13 @@ pub(super) const CANCELLED: Scenario = Scenario {
         (Kind::IN_PROCESS, Holds("dropping the future removes its entry from the table's queue")),
         (
             Kind::NAIVE,
-            Holds(
-                "a waiter has no queue entry; a request in flight is completed, and a lock that it brings is released",
-            ),
+            Holds("a waiter has no queue entry; a request in flight is completed, and a lock that it gets is released"),
         ),
         (
             Kind::CONSENSUS,
             Holds("the request in flight is stopped: it leaves the queue, or releases the lock that it got"),
         ),
-        (Kind::ANY, Holds("a request in flight is completed, and a lock that it brings is released")),
+        (Kind::ANY, Holds("a request in flight is completed, and a lock that it gets is released")),
     ],
     play: |case| cancelled(case).boxed(),
 };

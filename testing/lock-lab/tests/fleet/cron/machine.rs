@@ -123,7 +123,7 @@ impl Job<'_> {
         }
         match File::create_new(self.setup.folder.join(self.run.to_string())) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return false,
-            mark => drop(mark.expect("the folder can be written")),
+            mark => drop(mark.expect("the directory can be written")),
         }
         self.report(Step::Mishap(mishap));
         let die = || raise(Signal::SIGKILL).expect("a process can end itself");
