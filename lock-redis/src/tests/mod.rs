@@ -1,7 +1,6 @@
 //! Tests that need private items.
 
 mod error;
-mod fair;
 mod names;
 mod parsers;
 
