@@ -85,40 +85,6 @@ mod postgres_connections {}
 #[doc = include_str!("testing.md")]
 mod testing {}
 
-#[doc = include_str!("../lock-any/README.md")]
-mod lock_any {}
-
-#[doc = include_str!("../lock-core/README.md")]
-mod lock_core {}
-
-#[doc = include_str!("../lock-etcd/README.md")]
-mod lock_etcd {}
-
-#[cfg(feature = "kubernetes")]
-#[doc = include_str!("../lock-kubernetes/README.md")]
-mod lock_kubernetes {}
-
-#[doc = include_str!("../lock-local/README.md")]
-mod lock_local {}
-
-#[doc = include_str!("../lock-memory/README.md")]
-mod lock_memory {}
-
-#[doc = include_str!("../lock-postgres/README.md")]
-mod lock_postgres {}
-
-#[doc = include_str!("../lock-redis/README.md")]
-mod lock_redis {}
-
-#[doc = include_str!("../lock-redlock/README.md")]
-mod lock_redlock {}
-
-#[doc = include_str!("../lock-testkit/README.md")]
-mod lock_testkit {}
-
-#[doc = include_str!("../lock-zookeeper/README.md")]
-mod lock_zookeeper {}
-
 #[doc = include_str!("backend.md")]
 mod backend {}
 

@@ -226,10 +226,7 @@ fn a_program_that_hangs_fails_at_its_time_limit() {
     let mut machine = Machine { seconds: 1, ..Machine::with(&["jq"]) };
     machine.program("test", "hangs", "exec sleep 600");
     let Ended { code, stdout, .. } = machine.x("test --stores memory");
-    assert!(
-        code == 1 && stdout.contains("time limit of 1 s") && stdout.contains("FAILED: lock-core hangs"),
-        "{stdout}"
-    );
+    assert!(code == 1 && stdout.contains("timeout of 1 s") && stdout.contains("FAILED: lock-core hangs"), "{stdout}");
 }
 
 #[test]

@@ -82,7 +82,7 @@ use crate::flag::Flag;
 use crate::{Effect, Error, ErrorKind, LossReason, Moment, Options, Result};
 
 /// A keeper that is late by this time is replaced. A task that depends on the keeper checks it at this interval.
-pub(crate) const LATE: Duration = Duration::from_secs(1);
+pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 pub use self::watch::Watch;
 use crate::backend::Grant;
-use crate::driver::{self, GuardState, HeldLease, KeeperRef, LATE, Worker};
+use crate::driver::{self, GuardState, HeldLease, KeeperRef, STALL_TIMEOUT, Worker};
 use crate::{ErrorKind, FencingToken, LockKey, LossReason, Moment, Release, Result, lease};
 
 /// Proof that you hold a lock. Dropping the guard releases the lock.
@@ -195,7 +195,7 @@ impl LockGuard {
             // The body has stopped waiting for its blocking work, which releases the lock when it returns.
             return Ok(value);
         }
-        let limit = self.handle.driver.request_limit().max(LATE);
+        let limit = self.handle.driver.request_limit().max(STALL_TIMEOUT);
         match tokio::time::timeout(limit, self.release()).await {
             // After the deadline, `NotHeld` does not show whether the lock was held before it.
             Ok(Ok(Release::NotHeld)) if !deadline.remaining().is_zero() => {

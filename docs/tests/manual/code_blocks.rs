@@ -4,7 +4,7 @@ use std::path::Path;
 
 use pulldown_cmark::{CodeBlockKind, Event, Parser, Tag};
 
-use crate::repository::{pages, read};
+use crate::repository::{pages, read, root};
 
 /// The language of an excerpt. Forges show it as Rust, and rustdoc does not take it for a test.
 const EXCERPT: &str = "rs";
@@ -15,9 +15,10 @@ fn each_block_of_rust_is_a_doc_test() {
     let included = read("docs/lib.rs");
     let mut untested = Vec::new();
     // The pages in `src` are a part of their crate's docs.
-    for page in pages().into_iter().filter(|page| !page.iter().any(|folder| folder == "src")) {
+    for page in pages().into_iter().filter(|page| !page.iter().any(|directory| directory == "src")) {
         let from_docs = page.strip_prefix("docs").map_or_else(|_| Path::new("..").join(&page), Path::to_owned);
-        let is_included = included.contains(&format!("include_str!(\"{}\")", from_docs.display()));
+        let is_included =
+            included.contains(&format!("include_str!(\"{}\")", from_docs.display())) || is_front_page(&page);
         for Block { language, .. } in blocks(&page) {
             let is_tested = match language.as_str() {
                 "rust" | "rust,no_run" => is_included,
@@ -31,6 +32,15 @@ fn each_block_of_rust_is_a_doc_test() {
     }
     let advice = "write `rust` or `rust,no_run`, and add the page to docs/lib.rs";
     assert!(untested.is_empty(), "{advice}:\n{}", untested.join("\n"));
+}
+
+#[test]
+fn the_readme_of_each_crate_is_its_front_page() {
+    let is_readme = |page: &&Path| page.to_string_lossy().starts_with("lock-") && page.ends_with("README.md");
+    let pages = pages();
+    let (shown, missing): (Vec<_>, Vec<_>) =
+        pages.iter().map(Path::new).filter(is_readme).partition(|page| is_front_page(page));
+    assert!(!shown.is_empty() && missing.is_empty(), "rustdoc does not show {missing:?}");
 }
 
 #[test]
@@ -48,6 +58,12 @@ fn the_lesson_quotes_the_example() {
 #[test]
 fn the_page_shows_the_tables_that_the_migration_creates() {
     assert!(read("docs/strategies/postgres.md").contains(read("lock-postgres/src/sql/table.sql").trim_end()));
+}
+
+fn is_front_page(page: &Path) -> bool {
+    let mut sources = ["src/lib.rs", "src/main.rs"].into_iter().map(|file| page.with_file_name(file));
+    let source = sources.find(|file| page.ends_with("README.md") && root().join(file).exists());
+    source.is_some_and(|file| read(file).contains("#![doc = include_str!(\"../README.md\")]"))
 }
 
 struct Block {

@@ -91,7 +91,7 @@ fn the_supervisor_leaves_a_login_plug_in_to_its_client() {
 fn a_mistake_gets_one_line_and_its_exit_code() {
     for (store, code, part) in [
         (store("missing"), 69, "the namespace `missing` does not exist"),
-        (store("Shop"), 64, "is no namespace"),
+        (store("Shop"), 64, "is not a valid namespace"),
         (store(""), 64, "names no namespace"),
         (store("//user:hunter2@host"), 64, "has more than a namespace"),
         (store("default") + "&context=other", 64, "has no context `other`"),

@@ -16,7 +16,7 @@ use super::queue::{Delay, Outage, QueueEntry};
 use super::report::Reporter;
 use super::timeouts::{Timeouts, timed_out};
 use super::turn::{try_for_turn, wait_for_turn};
-use super::{Driver, HeldLease, InFlight, LATE, Retries, nested};
+use super::{Driver, HeldLease, InFlight, Retries, STALL_TIMEOUT, nested};
 use crate::backend::{Claim, ClaimId, Grant, Stop};
 use crate::clock::sleep_until;
 use crate::owner::random_bits;
@@ -399,7 +399,7 @@ impl Event {
                     biased;
                     () = timeouts.reached(driver, outage) => Self::TimedOut,
                     // The waiter may depend on a release that only a keeper sends.
-                    never = driver.supervisor().supervise(Some(LATE)), if waiting => match never {},
+                    never = driver.supervisor().supervise(Some(STALL_TIMEOUT)), if waiting => match never {},
                     never = nested::warn_of_long_wait(driver, key), if waiting => match never {},
                 }
             })

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::LATE;
+use super::STALL_TIMEOUT;
 use super::backoff::Backoff;
 use crate::Moment;
 use crate::backend::MovableTask;
@@ -99,12 +99,12 @@ impl KeeperState {
         const TOLERANCE: Duration = Duration::from_millis(10);
 
         match (self.planned, self.late_since) {
-            (_, Some(since)) if since.elapsed() >= LATE => Health::Stalled,
-            (_, Some(since)) => Health::Late(since + LATE),
+            (_, Some(since)) if since.elapsed() >= STALL_TIMEOUT => Health::Stalled,
+            (_, Some(since)) => Health::Late(since + STALL_TIMEOUT),
             (Some(planned), None) if planned.saturating_add(TOLERANCE) < now => {
                 let since = Instant::now();
                 self.late_since = Some(since);
-                Health::Late(since + LATE)
+                Health::Late(since + STALL_TIMEOUT)
             }
             _ => Health::OnTime,
         }

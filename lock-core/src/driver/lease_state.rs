@@ -6,7 +6,7 @@ use tokio::sync::oneshot;
 
 use super::backoff::Backoff;
 use super::work::Work;
-use super::{LATE, Worker};
+use super::{STALL_TIMEOUT, Worker};
 use crate::backend::{Grant, Guarantees, Renewal};
 use crate::{Effect, Error, ErrorKind, LossReason, Moment, Result, lease};
 
@@ -249,9 +249,9 @@ impl LeaseState {
     pub(crate) fn next_check(&self, now: Moment) -> Moment {
         let end = self.deadline();
         if self.is_renewing() {
-            return end.min(now.saturating_add(LATE));
+            return end.min(now.saturating_add(STALL_TIMEOUT));
         }
-        let late = self.renew_at.saturating_add(LATE);
+        let late = self.renew_at.saturating_add(STALL_TIMEOUT);
         if self.renewed && late > now { late.min(end) } else { end }
     }
 
@@ -551,7 +551,7 @@ impl LeaseState {
         }
         Some(match (self.renewing, !self.is_extended(), self.renewed) {
             // Stay due during the renewal, so that a keeper that stalls meanwhile counts as late.
-            (true, _, _) => end.min(now.saturating_add(LATE)),
+            (true, _, _) => end.min(now.saturating_add(STALL_TIMEOUT)),
             (false, true, false) => end,
             (false, true, true) => end.min(self.renew_at),
             (false, false, _) => end.min(now),

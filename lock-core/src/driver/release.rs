@@ -12,7 +12,7 @@ use super::call::Call;
 use super::lease_state::PlannedEnd;
 use super::pending::{OrphanedCall, PendingRelease};
 use super::release_request::send_release;
-use super::{Driver, HeldLease, InFlight, LATE, supervision};
+use super::{Driver, HeldLease, InFlight, STALL_TIMEOUT, supervision};
 use crate::backend::Guarantees;
 use crate::clock::sleep_until;
 use crate::{Effect, ErrorKind, LossReason, Moment, Release, Result};
@@ -134,7 +134,7 @@ async fn await_renewal(driver: &Arc<Driver>, held: &HeldLease) {
     tokio::select! {
         biased;
         () = held.renewal_ended() => {}
-        never = driver.supervisor().supervise(Some(LATE)) => match never {},
+        never = driver.supervisor().supervise(Some(STALL_TIMEOUT)) => match never {},
     }
 }
 

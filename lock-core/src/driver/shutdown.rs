@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::closing::{CloseCall, Closing};
 use super::schedule::BATCH;
-use super::{Driver, HeldLease, LATE, Worker};
+use super::{Driver, HeldLease, STALL_TIMEOUT, Worker};
 use crate::clock::sleep_until;
 use crate::{Effect, ErrorKind, LossReason, Moment, Result};
 
@@ -112,7 +112,7 @@ impl<'a> Shutdown<'a> {
             biased;
             () = ended => {}
             () = is_late => {}
-            never = self.driver.supervisor().supervise(Some(LATE)) => match never {},
+            never = self.driver.supervisor().supervise(Some(STALL_TIMEOUT)) => match never {},
         }
         leases.retain(|held| held.has_work(&matches));
         leases
@@ -122,7 +122,7 @@ impl<'a> Shutdown<'a> {
     /// twice the backend's request timeout, but not before a late keeper has been replaced.
     async fn drain(&self) -> Result<()> {
         let driver = self.driver;
-        let answer_timeout = driver.request_limit().saturating_mul(2).max(LATE);
+        let answer_timeout = driver.request_limit().saturating_mul(2).max(STALL_TIMEOUT);
         let (mut least, mut progress) = (usize::MAX, 0);
         let (mut give_up_at, mut latest) = (Moment::now(), Moment::now());
         loop {
@@ -137,7 +137,7 @@ impl<'a> Shutdown<'a> {
             if left < least || progress != seen {
                 least = left.min(least);
                 give_up_at = Moment::now().saturating_add(answer_timeout);
-                latest = Moment::now().saturating_add(answer_timeout.max(LATE * 3));
+                latest = Moment::now().saturating_add(answer_timeout.max(STALL_TIMEOUT * 3));
             }
             tokio::select! {
                 biased;
@@ -157,7 +157,7 @@ impl<'a> Shutdown<'a> {
                     );
                     return Err(driver.error(ErrorKind::Unavailable, "shutdown", message).with_effect(Effect::Unknown));
                 }
-                never = driver.supervisor().supervise(Some(LATE)) => match never {},
+                never = driver.supervisor().supervise(Some(STALL_TIMEOUT)) => match never {},
             }
         }
     }

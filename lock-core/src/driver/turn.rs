@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::queue::{Ahead, Outage, QueueEntry, Waiter};
 use super::timeouts::Timeouts;
-use super::{Backoff, Driver, LATE, nested, supervision};
+use super::{Backoff, Driver, STALL_TIMEOUT, nested, supervision};
 use crate::clock::sleep_until;
 use crate::{Effect, LockKey, Mode, Moment, Result};
 
@@ -88,10 +88,10 @@ async fn hurry_ahead(driver: &Driver, outage: Option<&Outage>, timeouts: Timeout
 async fn supervise_ahead(driver: &Arc<Driver>, ahead: Ahead) -> Infallible {
     let held = match ahead {
         Ahead::Waiters => std::future::pending().await,
-        Ahead::Contender => return driver.supervisor().supervise(Some(LATE)).await,
+        Ahead::Contender => return driver.supervisor().supervise(Some(STALL_TIMEOUT)).await,
         Ahead::Holder(held) => held,
     };
     supervision::lost(&Arc::downgrade(driver), &held).await;
     driver.finish_if_lost(&held);
-    driver.supervisor().supervise(Some(LATE)).await
+    driver.supervisor().supervise(Some(STALL_TIMEOUT)).await
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 #[cfg(doc)]
 use super::LockGuard;
 use crate::driver::lease_state::Extended;
-use crate::driver::{Driver, HeldLease, LATE, supervision};
+use crate::driver::{Driver, HeldLease, STALL_TIMEOUT, supervision};
 use crate::process::Process;
 use crate::{Effect, Error, ErrorKind, LossReason, Moment, Result};
 
@@ -126,7 +126,7 @@ impl Watch {
             biased;
             Ok(answer) = answer => answer.map_err(|failed| failed.unwrap_or_else(lost)),
             reason = self.lost() => Err(lost(reason)),
-            never = driver.supervisor().supervise(Some(LATE)) => match never {},
+            never = driver.supervisor().supervise(Some(STALL_TIMEOUT)) => match never {},
         }
     }
 

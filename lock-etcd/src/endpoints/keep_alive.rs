@@ -91,6 +91,7 @@ async fn send_after_read(
         let failed = |message: &str| ClientError::LeaseKeepAliveError(message.to_owned());
         let mut reply = replies.message().await?.ok_or_else(|| failed("the stream ended without a reply"))?;
         if reply.ttl() <= 0 {
+            // The same error that etcd-client returns if the first reply of a stream has no ttl.
             return Err(failed("lease not found"));
         }
         let header = reply.take_header();

@@ -30,6 +30,7 @@ pub(super) async fn first_that_answers<T: Send, F: Future<Output = Result<T, Fai
     let share = MIN_SHARE.max(connect_timeout / count.max(1));
     let mut untried = VecDeque::from_iter(addresses.iter().map(|one| (*one, (count > 1).then_some(TCP_TIMEOUT))));
     let mut running = FuturesUnordered::new();
+    // An empty list gets the standard library's error for a name without addresses.
     let mut last = Failure::Connect(io::Error::other("failed to lookup address").into());
     loop {
         if let Some((address, tcp_timeout)) = untried.pop_front() {

@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::timeout;
 
-use crate::driver::{Driver, LATE};
+use crate::driver::{Driver, STALL_TIMEOUT};
 use crate::{Moment, runtime_thread};
 
 /// How late a keeper may be. The watchdog checks a busy keeper at most once in this time.
@@ -121,7 +121,7 @@ fn check(driver: &Arc<Driver>, rescues: &mut Vec<(Id, AbortHandle)>) -> Option<M
     let of_keeper = state.keeper.task.iter().map(|task| &task.runtime).filter(|runtime| is_needed(driver, runtime));
     let runtimes: Vec<_> =
         of_keeper.chain(state.watchdog.dependants.iter().map(|(runtime, _)| runtime)).cloned().collect();
-    let due = (!runtimes.is_empty()).then(|| now.saturating_add(late.min(LATE) / 4));
+    let due = (!runtimes.is_empty()).then(|| now.saturating_add(late.min(STALL_TIMEOUT) / 4));
     state.watchdog.due = due;
     drop(state);
     rescues.retain(|(_, task)| !task.is_finished());
