@@ -77,7 +77,7 @@ impl Leases {
             let table = &mut *self.table();
             table.retired.extend(table.sessions.remove(&seconds));
         }
-        // Both at once, so that no claim waits behind a key of the old session.
+        // Revoke unused old sessions while creating the new one, so that no claim waits behind their keys.
         let (made, ()) = join(self.create(random_id(), seconds, true), self.end_retired()).await;
         let session = made?;
         let table = &mut *self.table();
@@ -158,7 +158,7 @@ impl Leases {
     }
 
     /// Waits for the turn to send a request on behalf of all callers. A turn ends by itself after the request timeout,
-    /// because its owner may be on a runtime that does not run.
+    /// because the caller that took it may be on a runtime that has stalled.
     async fn take_turn<'a>(&self, turn: &'a Turn) -> Result<Taken<'a>, Failure> {
         let limit = self.endpoints.request_timeout();
         timeout(limit, turn.take(limit)).await.map_err(|_elapsed| self.endpoints.timeout_failure())
@@ -238,8 +238,8 @@ impl Leases {
         for (lease, answer) in unused.iter().zip(revoked) {
             match answer {
                 Ok(()) | Err(Failure::LeaseGone) => self.mark_lost(lease),
-                // Keep the session until the server answers, because the server may have restarted its ttl in the
-                // meantime. This way an abandon finds the session too.
+                // During an outage, keep the session and revoke it later, because the server may have restarted its
+                // ttl. Until then, `abandon` can still find the session.
                 Err(failure) => {
                     if !failure.is_outage() {
                         self.forget(lease.id);
@@ -354,7 +354,8 @@ impl Drop for Leases {
     }
 }
 
-/// One watch for all leases of a client: each lease has a key, and the server deletes that key when the lease ends.
+/// Watches all leases of a client through their markers. A marker is a key that is attached to a lease, so the server
+/// deletes it when the lease ends.
 async fn watch_markers(leases: Weak<Leases>) {
     let mut pause = PAUSES.0;
     while let Some(strong) = leases.upgrade() {

@@ -25,7 +25,7 @@ pub(crate) struct Problem {
     pub(crate) effect: Effect,
     /// Whether the server has said that the user lacks a permission.
     pub(crate) is_forbidden: bool,
-    /// Whether the request has timed out, or the server could not reach a webhook.
+    /// Whether a webhook may be the cause: the request has timed out, or the server could not call a webhook.
     pub(crate) may_be_webhook: bool,
     /// Whether the cause can end without a change to the client, provided that it has connected before.
     is_temporary: bool,
@@ -216,7 +216,8 @@ impl Problem {
     }
 
     pub(crate) fn into_error(self, operation: &'static str, key: Option<&LockKey>) -> Error {
-        // While connecting, these failures mean a wrong address or login, so a candidate must not wait for them to end.
+        // While connecting, access problems and temporary refusals suggest a wrong address or login. Report them as
+        // permanent, so that a candidate in a leader election does not keep retrying.
         let has_connected = operation != "connect";
         let kind = if self.is_about_access && has_connected { ErrorKind::Unavailable } else { self.kind };
         let mut error = Error::new(kind, self.effect, NAME, operation, self.message);

@@ -32,8 +32,8 @@ fn without_arguments(error: RedisError) -> RedisError {
     }
 }
 
-/// Finds a URL that is invalid, or that the client crate would misinterpret without an error. The text contains no part
-/// of the URL, because it may contain a password.
+/// Returns an error if the URL is invalid, or if the client crate would silently misread it. The error quotes no part
+/// of the URL, which may contain a password.
 pub(crate) fn wrong_url(url: &str, strategy: &str) -> Option<Error> {
     let (_, rest) = url.split_once("://").unwrap_or_default();
     let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());

@@ -45,8 +45,8 @@ use crate::error::Failure;
 use crate::sessions::{Call, Session, SessionUse};
 use crate::{ZooKeeperOptions, path};
 
-/// How often one attempt creates the paths above a lock. A new path lives for at least a second, so once should be
-/// enough.
+/// How many times one attempt tries to create its node, creating the lock's path whenever that is missing. A new path
+/// lives for at least a second, so the second try should succeed.
 const PARENTS_TRIES: usize = 5;
 
 /// A claim's entry in the queue: its node.

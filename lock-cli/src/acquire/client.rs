@@ -9,7 +9,7 @@ use lock_core::{Lazy, LockKey, LockSet, Locks, Mode, Options, Result};
 use tracing::instrument::WithSubscriber;
 use tracing::subscriber::NoSubscriber;
 
-/// How long the end of the program may take after a signal. `docker stop` kills after 10 s.
+/// The time allowed for a shutdown, unless the request timeout is longer. `docker stop` kills after 10 s.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The locks of this process.
@@ -37,7 +37,7 @@ impl Client {
         self.locks.all(each.collect::<Result<Vec<_>>>()?)
     }
 
-    /// Whether the store limits its connections, and does not promise to serve its waiters in order.
+    /// Whether a waiter may disconnect and poll: the store has limited connections, and promises waiters no order.
     pub(super) fn may_disconnect(&self) -> bool {
         match self.store {
             #[cfg(feature = "redis")]

@@ -16,8 +16,8 @@ use crate::acquire::{AcquireOptions, Client, Schedule, Waiter};
 use crate::duration;
 use crate::failure::{Failure, NOT_OBTAINED, for_users};
 
-/// If the holder's label names no run, it may still be about to record this one. The run counts as missed only if there
-/// is no record after this time.
+/// How long to wait for the record before reporting an `--at-most-once` run as missed. A holder whose label names no
+/// run may be about to record this one.
 const TIME_TO_RECORD: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug, Args)]
@@ -219,7 +219,7 @@ impl Record {
         ))
     }
 
-    /// Even `--quiet` reports this.
+    /// Logs a missed run as an error, so that it is shown even with `--quiet`.
     fn missed(&self, why: fmt::Arguments<'_>) -> Failure {
         tracing::error!("skipping {self}, {why}");
         Failure::silent(NOT_OBTAINED)

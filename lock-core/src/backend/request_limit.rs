@@ -26,8 +26,8 @@ const MAX_AWAITED: usize = 8;
 /// Only a reply that arrives after the usual timeout shows that the store is slow. The timeout then grows to a little
 /// more than twice the delay, up to 10 s.
 ///
-/// The timeout falls back a minute after the late reply. If another request is quick or times out, it falls back
-/// sooner: a timeout of 6 s, for example, then falls back 6 s after the late reply.
+/// The usual timeout applies again a minute after the late reply. If another request is quick or times out, that minute
+/// is cut to the length of the grown timeout: a timeout of 6 s then applies until 6 s after the late reply.
 ///
 /// Waiting longer is safe, because a lease counts from the sending of its request.
 #[derive(Clone)]
@@ -113,8 +113,8 @@ impl RequestLimit {
 
     /// Finds out in the background whether a request that has timed out after `waited` was only slow.
     ///
-    /// `is_answered` waits for the reply to that request, or to a later one on the same connection. It is dropped if
-    /// the timeout cannot grow, 10 s after the request, or if eight other late replies are already awaited.
+    /// `is_answered` waits for the reply to that request, or to a later one on the same connection. It is dropped 10 s
+    /// after the request was sent, or at once if the timeout cannot grow or eight late replies are already awaited.
     pub fn await_late_reply(&self, waited: Duration, is_answered: impl Future<Output = bool> + Send + 'static) {
         let mut awaited = self.0.awaited.lock().unwrap_or_else(PoisonError::into_inner);
         while awaited.try_join_next().is_some() {}

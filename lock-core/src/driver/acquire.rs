@@ -177,7 +177,8 @@ impl<'a> Acquisition<'a> {
             }
             timeouts.arrived.get_or_insert(since);
             call_timeouts = timeouts;
-            // A call that waited for its turn had an answer from the store, so the outage starts now.
+            // The store told this call that the lock was busy, so count the outage from the failure and not from the
+            // start of the call.
             if self.stop.is_waiting() {
                 backoff = Backoff::of_outage();
                 since = Moment::now();
@@ -194,8 +195,9 @@ impl<'a> Acquisition<'a> {
         }
     }
 
-    /// Returns the contest, if other clients were waiting at our last release of this lock. If it is time to step back,
-    /// tells the first call to do so. The contest is boxed, because most locks have none.
+    /// For a writer, returns what our last release learnt about other clients that wait for this lock. If they should
+    /// go first (see `fairness.rs`), tells the first backend call to step back. Boxed, because most locks have no
+    /// contest.
     fn enter_contest(&self, now: Moment, timeouts: Timeouts) -> Option<Box<Contest>> {
         let Self { driver, claim, stop, .. } = self;
         let contest = driver.fairness.enter(&claim.key, now).filter(|_| claim.mode.is_exclusive())?;
@@ -205,7 +207,8 @@ impl<'a> Acquisition<'a> {
         if let Some(step_back) = contest.step_back(&driver.backend, &claim.key, self.owner.is_some(), gives_up_at)
             && !is_re_entry()
         {
-            // The store has just answered the release. So a timeout during the gap means contention, not an outage.
+            // The store has just answered our release. So a timeout while we leave the lock to other clients means
+            // contention, not an outage.
             if now < step_back.released_at.saturating_add(step_back.gap) {
                 stop.report_waiting();
             }
@@ -277,8 +280,7 @@ impl<'a> Acquisition<'a> {
         self.has_effect |= self.uncertain;
     }
 
-    /// An error describes the whole acquisition: an earlier request may have been applied, and a request in flight may
-    /// still be.
+    /// Marks the error's effect as unknown if any request of this acquisition may have been applied or is in flight.
     fn with_effect(&self, error: Error) -> Error {
         if self.has_effect || self.call.is_some() { error.with_effect(Effect::Unknown) } else { error }
     }
@@ -310,8 +312,8 @@ impl<'a> Acquisition<'a> {
         }
     }
 
-    /// Turns a grant into a held lease. Fails if the deadline has already passed (which is retried), or if these locks
-    /// are shut down.
+    /// Turns a grant into a held lease. Fails if the driver is shutting down, if the caller passed an owner to a
+    /// backend that is not re-entrant, or if the deadline has passed. In the last case, `wait` tries again.
     fn accept_grant(&mut self, grant: Grant, wanted_at: Option<Moment>) -> Result<Arc<HeldLease>> {
         let ttl = self.claim.lease.ttl().min(grant.ttl);
         if self.driver.closing.is_raised() {
@@ -320,7 +322,7 @@ impl<'a> Acquisition<'a> {
         }
         let is_reentrant = self.driver.granted_guarantees().reentrant;
         if self.owner.is_some() && !is_reentrant {
-            // A backend may know its guarantees only now.
+            // Checked again, because a backend that connects lazily learns its guarantees only on first use.
             self.reject_grant(grant);
             return Err(not_reentrant(self.driver, "acquire"));
         }

@@ -35,8 +35,8 @@ pub(super) struct Search {
 
 impl Search {
     /// Asks the known primary, and then all other hosts at once. Once a primary has answered, the others have at least
-    /// a quarter of the request timeout to answer. Two primaries would both grant a lock, so neither is used. This
-    /// applies to the known primary too, because the client may have missed a failover.
+    /// a quarter of the request timeout to answer. Fails if there are two primaries, since both would grant a lock. It
+    /// does so even if one is the known primary, because the client may have missed a failover.
     pub(super) async fn run<F: Future<Output = Result<Client, Failure>> + Send>(
         &self,
         hosts: &[Host],

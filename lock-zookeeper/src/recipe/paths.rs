@@ -22,7 +22,8 @@ use crate::error::{Failure, is_answer};
 use crate::sessions::{Session, Sessions};
 use crate::{Naming, ZooKeeperOptions};
 
-/// How many new paths in each minute are left to the server. So a program with few names sends no additional request.
+/// The first paths created in each minute, up to this number, are left for the server to delete. So a program with few
+/// keys sends no clean-up requests.
 const LEFT_TO_SERVER: usize = 32;
 
 const MINUTE: Duration = Duration::from_secs(60);

@@ -90,7 +90,8 @@ async fn layout(url: &str, access: &Access) -> RedisResult<Layout> {
     Ok(Layout { findings, masters, replicas })
 }
 
-/// How many slots a field such as `0-5460` or `7` assigns. An open slot, which is in brackets, assigns none.
+/// How many slots a field such as `0-5460` or `7` assigns. Returns `None` for a field in brackets, which names an open
+/// slot: one that is being moved between masters.
 fn count_slots(field: &str) -> Option<usize> {
     let (first, last) = field.split_once('-').unwrap_or((field, field));
     Some((first.parse::<u16>().ok()?..=last.parse().ok()?).len())

@@ -163,8 +163,8 @@ pub(super) struct Channel {
     pub(super) signal: Arc<Signal>,
     pub(super) waiters: usize,
     pub(super) subscribed: Subscribed,
-    /// The nodes that may have the subscription. A failed request may have been applied, and a node keeps a channel that
-    /// is not sharded when its slot moves away.
+    /// The nodes that may have the subscription. There can be several: a failed request may have been applied, and an
+    /// unsharded subscription stays on its node when the channel's slot moves away.
     pub(super) nodes: Vec<PubSubNode>,
     /// The waiters that wait for the confirmation of the server.
     pub(super) joining: Vec<oneshot::Sender<()>>,
