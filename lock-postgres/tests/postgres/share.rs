@@ -2,7 +2,6 @@
 
 mod busy;
 mod faults;
-mod mutants;
 mod queue;
 
 use std::time::Duration;

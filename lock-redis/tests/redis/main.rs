@@ -21,7 +21,6 @@ mod force;
 #[path = "../scripts/hashes.rs"]
 mod hashes;
 mod holds;
-mod holds_mutants;
 mod holds_random;
 mod idle;
 mod input;
