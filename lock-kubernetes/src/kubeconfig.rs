@@ -164,7 +164,9 @@ fn unreadable(error: &KubeconfigError) -> Problem {
             let line = error.location().map(|at| format!(" in line {}", at.line())).unwrap_or_default();
             format!("the kubeconfig has a mistake{line}; check it with `kubectl config view`")
         }
-        KubeconfigError::CurrentContextNotSet => "the kubeconfig has no `current-context`; name a context".to_owned(),
+        KubeconfigError::CurrentContextNotSet => {
+            "the kubeconfig has no `current-context`; set one with `kubectl config use-context NAME`".to_owned()
+        }
         KubeconfigError::LoadContext(context) => format!("the kubeconfig has no context `{context}`"),
         KubeconfigError::LoadClusterOfContext(cluster) => format!("the kubeconfig has no cluster `{cluster}`"),
         KubeconfigError::ReadConfig(cause, path) => format!("cannot read the kubeconfig `{}`: {cause}", path.display()),

@@ -50,7 +50,10 @@ impl Watch {
                 // for that case.
                 Err(problem) if problem.is_forbidden && !is_resumed => {
                     refused.call_once(|| {
-                        tracing::warn!(name: NO_DANGER, "the permission `watch` or `list` is missing, so waiters poll");
+                        tracing::warn!(
+                            name: NO_DANGER,
+                            "the permission `watch` or `list` is missing, so waiters poll; grant both for Leases"
+                        );
                     });
                     sleep(AFTER_REFUSAL).await;
                 }

@@ -223,7 +223,7 @@ impl<'a> Acquisition<'a> {
         let step_back = stop.notes().step_back.take_if(|step_back| !step_back.has_messages);
         self.call = Some(Call::new(async move {
             if let Some(step_back) = step_back {
-                Box::pin(step_back.look(&stop)).await;
+                Box::pin(step_back.poll_store(&stop)).await;
                 if stop.is_fired() {
                     return Ok(None);
                 }

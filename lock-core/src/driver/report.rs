@@ -148,7 +148,7 @@ impl Reporter {
 
     pub(crate) fn election_failed(&self, key: &LockKey, error: &Error) {
         let (error, key, backend) = (self.error(key, error), self.key(key), self.backend.name());
-        tracing::error!(%key, backend, %error, "the election has ended with an error; this process is no longer a candidate");
+        tracing::error!(%key, backend, %error, "the election has ended; this process is no longer a candidate");
     }
 
     /// Reports a job that has succeeded, and whose record is not confirmed.

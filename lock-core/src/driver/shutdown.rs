@@ -151,8 +151,8 @@ impl<'a> Shutdown<'a> {
                         continue;
                     }
                     let message = format!(
-                        "no answer arrived for {answer_timeout:?}, and the shutdown was still waiting for {}; check the \
-                         store; locks that are left in it expire with their leases",
+                        "no answer arrived for {answer_timeout:?}, and the shutdown was still waiting for {}; check \
+                         the store; locks that are left in it expire with their leases",
                         unfinished(releases, calls)
                     );
                     return Err(driver.error(ErrorKind::Unavailable, "shutdown", message).with_effect(Effect::Unknown));

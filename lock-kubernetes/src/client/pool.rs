@@ -141,7 +141,8 @@ impl Pool {
         if let Err(handshake) = self.spawn(handshake) {
             handshake.await;
         }
-        opened.await.unwrap_or_else(|_| Err(Problem::unavailable("the runtime has ended during a handshake")))
+        let message = "the Tokio runtime shut down while connecting to the server; try again on a running runtime";
+        opened.await.unwrap_or_else(|_| Err(Problem::unavailable(message)))
     }
 
     /// Runs the handshake in a task. If too many are running, returns it for the caller to run.

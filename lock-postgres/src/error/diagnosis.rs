@@ -127,7 +127,7 @@ pub(crate) fn diagnose(error: &SqlError) -> Diagnosis {
                 ErrorKind::Rejected,
                 Effect::None,
                 format!("the server asks for a login method that this client does not support ({message})"),
-                "allow this user a password or a certificate in pg_hba.conf",
+                "set this user's login method to scram-sha-256 or cert in pg_hba.conf",
             )
         }
         _ => Diagnosis::new(
@@ -245,7 +245,7 @@ fn diagnose_code(code: &str, message: &str) -> (ErrorKind, Effect, Advice) {
             (Unavailable, Advice::about(Remedy::Code, advice))
         }
         "55000" if message.contains("accepting connections") => {
-            (Unavailable, "the database is closed, so try again later".into())
+            (Unavailable, "try again later, or check the database's ALLOW_CONNECTIONS setting".into())
         }
         "42704" | "22023" if message.contains("parameter") => (InvalidInput, "correct the `options` in the URL".into()),
         "3F000" => {

@@ -278,7 +278,8 @@ async fn each_missing_command_is_named_at_connect() {
 async fn a_user_with_the_documented_permissions_can_wait() {
     // These are exactly the permissions that the docs of `Fair` list, with those of `Token`.
     let permissions = "+evalsha +eval +set +get +del +pttl +pexpire +time +ping +publish +subscribe +unsubscribe \
-                       +exists +zadd +zrem +zscore +zrange +zrevrange +zrangebyscore +zrank +zcount +hello +select +info +client";
+                       +exists +zadd +zrem +zscore +zrange +zrevrange +zrangebyscore +zrank +zcount \
+                       +hello +select +info +client";
     let keys = "~hasp:* ~hasp-fence:* ~hasp-queue:* ~hasp-alive:* resetchannels &hasp-granted:*";
     let (_server, url) = server_for(&format!("{keys} {permissions}"));
     let fair = Arc::new(fair_at(&url).await.unwrap());

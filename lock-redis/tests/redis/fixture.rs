@@ -142,7 +142,7 @@ pub(crate) async fn in_time<T, F: Future<Output = Result<T>>>(connect: impl Fn()
     loop {
         match connect().await {
             Err(error) if error.to_string().contains(" within ") && Moment::now() < end => {
-                lock_testkit::repetition::report("a constructor with a short limit", error);
+                lock_testkit::repetition::report("a constructor with a short timeout", error);
             }
             connected => return connected.unwrap(),
         }

@@ -315,7 +315,7 @@ async fn with_all_replicas_required_a_lock_survives_the_promotion_of_any() {
         let grant = acquire(&*backend, &fixed_claim("a", millis(120_000))).await;
         let with_short_limit = token(&master, 2, 100).await;
         cut_off(&replicas[1 - promoted]).await;
-        eventually("one replica has answered within the limit", async || {
+        eventually("one replica has answered in time", async || {
             let error = with_short_limit.try_acquire(&fixed_claim("b", millis(30_000))).await.unwrap_err();
             error.to_string().contains(" (1 of 2")
         })

@@ -4,9 +4,8 @@
 //! many different keys could leave them faster than the server removes them.
 //!
 //! A deletion cannot harm a holder or a waiter, even if it arrives late or twice: the server refuses it while the path
-//! has a child. A new contender gets `NoNode` and creates the path again, as after a removal by the server. It gets a
-//! second `NoNode` only if a path is created and deleted between two of its creates, which must then be at least
-//! [`MIN_AGE`] apart.
+//! has a child. A new contender gets `NoNode` and creates the path again, as after a removal by the server. We delete
+//! no path that is younger than [`MIN_AGE`], so the contender has that long to add its node to the new path.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};

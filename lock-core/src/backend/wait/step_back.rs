@@ -86,7 +86,7 @@ impl StepBack {
     }
 
     /// Steps back without messages, by polling the lock. Polling misses short turns, so this takes at least a gap.
-    pub(crate) async fn look(mut self, stop: &Stop) {
+    pub(crate) async fn poll_store(mut self, stop: &Stop) {
         let earliest_end = self.released_at.saturating_add(self.gap);
         let mut last = Inspection::default();
         while self.ends_at > Moment::now() {
