@@ -8,13 +8,13 @@ use lock_core::{Lease, Options};
 /// Reads how long a store has to keep a lock without a renewal.
 pub(crate) fn parse_ttl(text: &str) -> Result<Duration, String> {
     let ttl = parse(text)?;
-    if ttl > Lease::MAX_TTL { Err("the maximum is 365 days; use a shorter time".to_owned()) } else { Ok(ttl) }
+    if ttl > Lease::MAX_TTL { Err("the maximum is 365 days; write a shorter time".to_owned()) } else { Ok(ttl) }
 }
 
 /// Reads a timeout, which must not be zero.
 pub(crate) fn parse_timeout(text: &str) -> Result<Duration, String> {
     let limit = parse_ttl(text)?;
-    if limit.is_zero() { Err("a timeout cannot be zero; use a longer one, such as 5s".to_owned()) } else { Ok(limit) }
+    if limit.is_zero() { Err("a timeout cannot be zero; write a longer one, such as 5s".to_owned()) } else { Ok(limit) }
 }
 
 /// Reads how long a lock may be held.
