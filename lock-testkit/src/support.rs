@@ -128,7 +128,7 @@ pub async fn eventually_within(max_wait: Duration, what: &str, mut condition: im
     let start = Moment::now();
     let end = start.saturating_add(max_wait);
     while !condition().await {
-        assert!(Moment::now() < end, "condition not met within {max_wait:?}: {what}");
+        assert!(Moment::now() < end, "expected this condition within {max_wait:?}: {what}");
         tokio::time::sleep(next_pause(start)).await;
     }
 }
@@ -143,7 +143,7 @@ pub fn block_until(what: &str, mut condition: impl FnMut() -> bool) {
     let start = Moment::now();
     let end = start.saturating_add(TEST_LIMIT);
     while !condition() {
-        assert!(Moment::now() < end, "condition not met within {TEST_LIMIT:?}: {what}");
+        assert!(Moment::now() < end, "expected this condition within {TEST_LIMIT:?}: {what}");
         thread::sleep(next_pause(start));
     }
 }

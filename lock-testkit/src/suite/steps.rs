@@ -298,7 +298,7 @@ pub(super) async fn eventually(what: &str, mut condition: impl AsyncFnMut() -> b
         if condition().await {
             return;
         }
-        assert!(waited < MARGIN, "condition not met within {MARGIN:?}: {what}");
+        assert!(waited < MARGIN, "expected this condition within {MARGIN:?}: {what}");
         pause(waited).await;
     }
 }
