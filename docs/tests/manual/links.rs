@@ -16,7 +16,14 @@ fn each_link_leads_somewhere() {
     for (path, page) in &pages {
         for link in page.links.iter().filter(|link| !link.contains("://") && !link.starts_with("mailto:")) {
             let (file, anchor) = link.split_once('#').map_or((link.as_str(), None), |(file, at)| (file, Some(at)));
-            let target = if file.is_empty() { path.clone() } else { resolve(path, file) };
+            let target = match file {
+                "" => path.clone(),
+                // A page in `src` is a part of its crate's docs, whose front page is the README.
+                "crate" if path.iter().any(|part| part == "src") => {
+                    path.iter().take(1).collect::<PathBuf>().join("README.md")
+                }
+                _ => resolve(path, file),
+            };
             let found = match anchor {
                 None => root().join(&target).exists(),
                 Some(anchor) => pages.get(&target).is_some_and(|page| page.anchors.contains(anchor)),
