@@ -77,11 +77,9 @@ fn same_cells(command: &str, strategy: &str, store: &str, faults: usize) -> Run 
 
 #[test]
 fn the_naive_locks_get_the_same_cells_as_unknown_drivers() {
-    std::thread::scope(|scope| {
-        for strategy in ["naive-setnx-expire", "naive-getset", "naive-blind-delete"] {
-            scope.spawn(|| same_cells("faults", strategy, "redis", SCENARIOS.len()));
-        }
-    });
+    for strategy in ["naive-setnx-expire", "naive-getset", "naive-blind-delete"] {
+        same_cells("faults", strategy, "redis", SCENARIOS.len());
+    }
 }
 
 #[test]
@@ -101,11 +99,9 @@ const OTHER_STORES: [(&str, &str); 4] =
 
 #[test]
 fn a_driver_runs_on_each_other_store() {
-    std::thread::scope(|scope| {
-        for (strategy, store) in OTHER_STORES {
-            scope.spawn(move || same_cells("faults S36", strategy, store, 1));
-        }
-    });
+    for (strategy, store) in OTHER_STORES {
+        same_cells("faults S36", strategy, store, 1);
+    }
 }
 
 #[test]

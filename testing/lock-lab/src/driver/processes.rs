@@ -1,6 +1,7 @@
 //! The processes of a driver. Its command may be a script that starts others, and a fault must hit all of them.
 
 use std::collections::HashSet;
+use std::os::unix::fs::DirEntryExt;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
@@ -24,16 +25,19 @@ pub(crate) struct Processes {
     pub(super) first: Child,
     /// The entry of [`MARK`] in their environment.
     mark: String,
+    /// The processes that ran before the command. On a busy machine it would take seconds to read all their files.
+    older: HashSet<Identity>,
 }
 
 impl Processes {
     pub(super) fn start(command: &mut Command) -> io::Result<Self> {
+        let older = Identity::all()?.collect();
         let mut watcher = Command::new("sh");
         watcher.args(["-c", WATCH]).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
         let mut watcher = watcher.process_group(0).spawn()?;
         let id = format!("{:x}", fastrand::u128(..));
         match command.env(MARK, &id).process_group(watcher.id().cast_signed()).spawn() {
-            Ok(first) => Ok(Self { watcher, first, mark: format!("{MARK}={id}") }),
+            Ok(first) => Ok(Self { watcher, first, mark: format!("{MARK}={id}"), older }),
             Err(error) => watcher.wait().and(Err(error)),
         }
     }
@@ -69,9 +73,14 @@ impl Processes {
 
     /// The ids of those that have not ended.
     pub(crate) fn running(&self) -> io::Result<Vec<u32>> {
-        let all = fs::read_dir("/proc")?.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
         // The files of a process cannot be read if it has just ended, or belongs to another user.
-        Ok(all.filter(|pid| *pid != self.watcher.id() && self.contains(*pid).unwrap_or(false)).collect())
+        Ok(self.candidates()?.filter(|pid| self.contains(*pid).unwrap_or(false)).collect())
+    }
+
+    /// The ids of all processes that the command may have started.
+    fn candidates(&self) -> io::Result<impl Iterator<Item = u32>> {
+        let newer = Identity::all()?.filter(|process| !self.older.contains(process));
+        Ok(newer.map(|process| process.pid).filter(|pid| *pid != self.watcher.id()))
     }
 
     fn contains(&self, pid: u32) -> io::Result<bool> {
@@ -94,5 +103,36 @@ impl Drop for Processes {
         drop(self.kill());
         drop(self.watcher.kill());
         drop(self.watcher.wait());
+    }
+}
+
+/// A process of this machine. A later one may get the same id, but its directory in `/proc` has another inode.
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct Identity {
+    pid: u32,
+    inode: u64,
+}
+
+impl Identity {
+    fn all() -> io::Result<impl Iterator<Item = Self>> {
+        let entries = fs::read_dir("/proc")?.filter_map(Result::ok);
+        Ok(entries
+            .filter_map(|entry| Some(Self { pid: entry.file_name().to_str()?.parse().ok()?, inode: entry.ino() })))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_older_process_is_skipped_but_not_a_new_one_with_its_id() {
+        // The kernel may forget an inode that is not in use.
+        let _own = fs::File::open("/proc/self").unwrap();
+        let mut processes = Processes::start(Command::new("sleep").arg("600")).unwrap();
+        assert!(processes.candidates().unwrap().all(|pid| pid != std::process::id()));
+
+        processes.older.insert(Identity { pid: processes.first.id(), inode: 0 });
+        assert_eq!(processes.running().unwrap(), [processes.first.id()]);
     }
 }
