@@ -61,8 +61,8 @@ impl Sweep {
         options.depth = self.depth.into();
         options.plot = self.plot.as_ref().map(Case::to_string);
         options.time = Some(Duration::from_secs(self.seconds.into()));
-        let count = subjects.len();
-        eprintln!("Sweeping; each of the {count} results may take minutes");
+        let time = if self.quick || self.plot.is_some() { "minutes" } else { "an hour or more" };
+        eprintln!("Sweeping; each of the {} results may take {time}", subjects.len());
         let (mut reports, mut runs, mut failures) = (sweep::run(subjects, options), 0, 0);
         while let Some((subject, report)) = reports.try_next().await? {
             for failure in &report.failures {

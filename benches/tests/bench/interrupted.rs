@@ -1,10 +1,11 @@
-//! An interrupted run leaves no process and no file behind.
+//! An interrupted run says what it has done, and leaves no process and no file behind.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::Stdio;
 
+use lock_testkit::Process;
 use lock_testkit::support::block_until;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -60,6 +61,15 @@ fn an_interrupted_comparison_reports_what_it_has_measured() {
         report.contains("\"interrupted\":true") && report.matches("\"as_documented\":true").count() > 5,
         "{report}"
     );
+}
+
+#[test]
+fn an_interrupted_sweep_has_said_how_far_it_has_come() {
+    let log = tempfile::NamedTempFile::new().unwrap();
+    let mut command = Process::command(env!("CARGO_BIN_EXE_lock-bench"));
+    command.args(["sweep", "--strategy", "redis-token", "--via", "direct"]).stderr(log.reopen().unwrap());
+    let _killed_at_the_end = Process::spawn(command).unwrap();
+    block_until("it prints its progress", || fs::read_to_string(&log).unwrap().contains("sweep of redis-token, after"));
 }
 
 /// The command lines of all processes with this TMPDIR.

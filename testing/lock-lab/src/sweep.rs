@@ -99,8 +99,8 @@ pub const fn quick() -> Sweep {
 pub fn run(subjects: Vec<Subject>, mut sweep: Sweep) -> impl Stream<Item = Result<(Subject, Report), Failure>> {
     const AT_ONCE: usize = 6;
 
-    // The callers show their own progress.
-    sweep.is_quiet = true;
+    // The reports of an aimed sweep come often enough to show its progress.
+    sweep.is_quiet = sweep.is_aimed;
     sweep.time = sweep.time.map(|time| time.div_f64(subjects.len().div_ceil(AT_ONCE).max(1) as f64));
     let reports = stream::iter(subjects).map(move |subject| {
         let mut sweep = sweep.clone();
