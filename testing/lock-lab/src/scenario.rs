@@ -57,7 +57,7 @@ pub struct Scenario {
     pub steps: &'static [&'static str],
     /// The anomalies that show that the lock broke. One of them is enough.
     pub(crate) breaks_by: &'static [Anomaly],
-    /// The anomalies that the scenario causes with every strategy. They do not count.
+    /// The anomalies that the scenario can cause with every strategy. They do not count.
     tolerated: &'static [Anomaly],
     /// What a strategy must have for the scenario to apply. The first need that it lacks gives the reason.
     needs: &'static [Need],
@@ -157,7 +157,7 @@ pub struct Outcome {
     pub observed: Observed,
     /// All anomalies, with the events that show them.
     pub seen: Vec<Violation>,
-    /// The anomalies that the scenario causes with every strategy. They do not count.
+    /// The anomalies that the scenario can cause with every strategy. They do not count.
     tolerated: &'static [Anomaly],
     /// The measured figures. One above its limit means that the lock broke.
     pub figures: Vec<Figure>,
@@ -460,6 +460,15 @@ mod tests {
             |expected| catalogue::find("S35+f").unwrap().judge_unfinished(expected, &history, &[], String::new()).0;
         assert_eq!(unfinished(Expected::Holds("")), Observed::Overlaps);
         assert_eq!(unfinished(Expected::Overlaps("")), Observed::Inconclusive(String::new()));
+    }
+
+    #[test]
+    fn a_holder_that_the_lab_kills_too_late_does_not_break_the_lock() {
+        let (history, now) = (History::new(), lock_core::Moment::now());
+        let hold = |actor: &str, ttl| history.actor(actor).acquiring("k").granted(None, now.saturating_add(ttl));
+        let _holders = [hold("a", Duration::ZERO), hold("b", Duration::from_secs(3_600))];
+        let seen = violations(Expected::Holds(""), &history);
+        assert_eq!(catalogue::find("S52").unwrap().judge(seen, &[]).0, Observed::Holds);
     }
 
     #[test]

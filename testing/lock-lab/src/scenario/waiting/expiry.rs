@@ -27,7 +27,8 @@ pub(super) const NO_MESSAGE: Scenario = Scenario {
         "A's entry ends in the store. B must get the lock soon.",
     ],
     breaks_by: &[Anomaly::LostWakeup],
-    tolerated: &[],
+    // On a busy machine, A's lease may end before A is killed.
+    tolerated: &[Anomaly::RawOverlap],
     needs: &[need::PROCESSES],
     expected: &[
         (Kind::KUBERNETES, Holds("the waiter has seen the last renewal, and tries again a ttl later")),
