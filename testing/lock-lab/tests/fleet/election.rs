@@ -30,6 +30,9 @@ const REQUEST_LIMIT: Duration = Duration::from_millis(500);
 const UNAVAILABLE_AFTER: Duration = Duration::from_secs(1);
 /// The longest time without a leader that a fault may cause.
 const TAKEOVER: Duration = TTL.saturating_add(Duration::from_secs(2));
+/// After an outage, the proxies deliver all delayed requests of all candidates at once. With etcd that takes about
+/// twenty times as long as one free lock, and it must fit into `TAKEOVER`.
+const TOO_SLOW: Duration = Duration::from_millis(200);
 /// Long enough for the leader to lose its lease, to pause, and to fail for `UNAVAILABLE_AFTER`.
 const OUTAGE: Duration = Duration::from_secs(5);
 
@@ -93,7 +96,7 @@ pub(crate) fn test(servers: &Servers) -> Result<(), Failure> {
         let mut order: Vec<_> = (0..faults.len()).collect();
         fastrand::shuffle(&mut order);
         for at in order {
-            longest[at] = longest[at].max(judged(servers, REQUEST_LIMIT, || election.play(faults[at]))?);
+            longest[at] = longest[at].max(judged(servers, TOO_SLOW, || election.play(faults[at]))?);
         }
     }
 

@@ -36,6 +36,7 @@ pub(crate) fn judged<T>(
                 repetition::report(what, format_args!("a probe took {slowest:.1?}, and {error}"));
                 excused.push(format!("{error} (a probe took {slowest:.1?})"));
             }
+            (Err(error), slowest) => return Err(format!("{error} (no probe took more than {slowest:.1?})").into()),
             (result, _) => return result,
         }
     }
