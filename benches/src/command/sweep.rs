@@ -2,7 +2,7 @@ use std::io;
 use std::time::Duration;
 
 use clap::Args;
-use futures_util::TryStreamExt;
+use futures_util::StreamExt;
 use lock_lab::failure::Failure;
 use lock_lab::named;
 use lock_lab::sweep::{self, Subject};
@@ -64,7 +64,16 @@ impl Sweep {
         let time = if self.quick || self.plot.is_some() { "minutes" } else { "an hour or more" };
         eprintln!("Sweeping; each of the {} results may take {time}", subjects.len());
         let (mut reports, mut runs, mut failures) = (sweep::run(subjects, options), 0, 0);
-        while let Some((subject, report)) = reports.try_next().await? {
+        let mut first_error = None;
+        while let Some(ended) = reports.next().await {
+            let (subject, report) = match ended {
+                Ok(ended) => ended,
+                Err(error) => {
+                    eprintln!("warning: going on without one result: {error}");
+                    first_error.get_or_insert(error);
+                    continue;
+                }
+            };
             for failure in &report.failures {
                 println!("\nFAILED  {subject}: {failure}To repeat it: {}\n", subject.command(&failure.case));
             }
@@ -74,6 +83,9 @@ impl Sweep {
             println!("{subject:<38}{depths}{repeated:>4} repeated, {unreached:>4} cases not reached, {failed} failed");
             runs += report.runs.iter().sum::<usize>();
             failures += failed;
+        }
+        if let Some(error) = first_error {
+            return Err(error);
         }
         if runs + failures == 0 {
             return Err(Misuse("these options select no run; leave out --plot or --quick".to_owned()).into());

@@ -143,6 +143,15 @@ fn a_wrong_command_line_exits_with_64_and_lists_the_valid_names() {
 }
 
 #[test]
+fn a_sweep_that_cannot_go_on_does_not_end_the_others() {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_lock-bench"));
+    command.args(["sweep", "--strategy", "etcd,redis-token", "--via", "direct", "--plot", "free", "--quick"]);
+    let (code, stdout, stderr) = finish(command.env("HASP_ETCD", "/nowhere/at-all"));
+    assert!(code == 64 && stderr.contains("/nowhere/at-all"), "{code}: {stderr}");
+    assert!(stdout.contains("redis-token via direct") && !stdout.contains("with a violation"), "{stdout}");
+}
+
+#[test]
 fn a_missing_server_exits_with_64_and_names_the_variable() {
     for (variable, strategy) in [("HASP_REDIS_SERVER", "redis-token"), ("HASP_ETCD", "etcd")] {
         let folder = tempfile::tempdir().unwrap();
