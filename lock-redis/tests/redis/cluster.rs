@@ -327,7 +327,8 @@ async fn fifty_locks_stay_usable_while_slots_move_and_a_master_fails() {
     let cluster = start_cluster();
     let ttl = millis(4_000);
     let options = Options::new().with_lease(Lease::renewed(ttl)).with_unavailable_after(millis(60_000));
-    let locks = Locks::with_options(token(&cluster).await, options);
+    // A request that is sent while its master dies may end only by its timeout, and must leave time for a retry.
+    let locks = Locks::with_options(token_with_short_limit(&cluster).await, options);
     let stop = Arc::new(AtomicBool::new(false));
     let held = Arc::new(AtomicUsize::new(0));
     let workers: Vec<_> = (0..50)
