@@ -1,5 +1,6 @@
 //! Locks under Sentinel: failovers, and an old master that comes back.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use lock_core::backend::{Backend, Stop};
@@ -277,6 +278,12 @@ async fn a_sentinel_that_is_cut_off_or_contradicted_does_not_choose_the_master()
 
     sentinels[1].kill().unwrap();
     sentinels[0].command::<()>(&["SENTINEL", "SET", name, "down-after-milliseconds", "100"]).unwrap();
+    // The first ping to a dead peer restarts its timer, so the peer may briefly count as up again.
+    eventually("its pings are overdue", async || {
+        let peers: Vec<HashMap<String, String>> = sentinels[0].command(&["SENTINEL", "SENTINELS", name]).unwrap();
+        peers.iter().all(|peer| peer["last-ping-sent"].parse::<u64>().unwrap() > 100)
+    })
+    .await;
     eventually("the sentinel is alone", async || sentinels[0].command::<()>(&["SENTINEL", "CKQUORUM", name]).is_err())
         .await;
     assert_refused(&[0, 1, 2], "NOQUORUM").await;
