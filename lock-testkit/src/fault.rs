@@ -37,7 +37,8 @@ use crate::port::Port;
 /// It parses the protocols of Redis ([`start`](Proxy::start)), etcd ([`start_etcd`](Proxy::start_etcd)), `ZooKeeper`
 /// ([`start_zookeeper`](Proxy::start_zookeeper)), `PostgreSQL` ([`start_postgres`](Proxy::start_postgres)) and
 /// Kubernetes ([`start_kubernetes`](Proxy::start_kubernetes)), so it can select requests by their arguments and match
-/// each reply to its request. For any other protocol use [`start_opaque`](Proxy::start_opaque).
+/// each reply to its request. For any other protocol use [`start_opaque`](Proxy::start_opaque). If the proxy cannot
+/// parse a message, its thread panics. That closes all its sockets, and dropping the proxy then panics too.
 ///
 /// It runs on its own thread, so it continues when a test blocks its runtime. Its port stays the same for as long as
 /// the proxy lives. Dropping the proxy closes every connection.
@@ -75,8 +76,7 @@ pub struct Proxy {
 impl Proxy {
     /// Starts a proxy in front of the Redis at `server`.
     ///
-    /// A client that does not send plain RESP, for example because it uses TLS, loses its connection. Use
-    /// [`start_opaque`](Proxy::start_opaque) for it.
+    /// The proxy parses only plain RESP. For a client with TLS, use [`start_opaque`](Proxy::start_opaque).
     ///
     /// # Errors
     ///
@@ -101,8 +101,8 @@ impl Proxy {
     /// blocks without HPACK compression, and it sends each message in its own frames. It also leaves out a call's
     /// `grpc-timeout`, so that the server applies a held request however late it is.
     ///
-    /// A client that does not speak plain HTTP/2 loses its connection. That is the case for TLS and for etcd's JSON
-    /// gateway. The proxy forwards messages that are compressed by gRPC, but cannot see their keys.
+    /// The proxy parses only plain HTTP/2, so it panics if a client uses TLS or etcd's JSON gateway. It forwards
+    /// messages that are compressed by gRPC, but cannot see their keys.
     ///
     /// # Errors
     ///
@@ -139,8 +139,8 @@ impl Proxy {
     /// code. A path does not include the sequence number that `ZooKeeper` appends. The command of a push is
     /// `notification`, and its argument is the path of the watch.
     ///
-    /// A four-letter command, such as `srvr`, passes without being counted as a request. A client that does not speak
-    /// `ZooKeeper`'s plain protocol, for example because it uses TLS, loses its connection.
+    /// A four-letter command, such as `srvr`, passes without being counted as a request. The proxy parses only
+    /// `ZooKeeper`'s plain protocol, so it panics if a client uses TLS.
     ///
     /// # Errors
     ///
@@ -183,7 +183,7 @@ impl Proxy {
     /// the request to cancel a query, which has its own connection. The command of a push is `notification`, and its
     /// arguments are the channel and the text.
     ///
-    /// A client that does not speak plain `PostgreSQL`, for example because it uses TLS, loses its connection.
+    /// The proxy parses only the plain protocol of `PostgreSQL`, so it panics if a connection uses TLS.
     ///
     /// # Errors
     ///
@@ -215,8 +215,9 @@ impl Proxy {
     /// Starts a proxy in front of an API server of Kubernetes that takes plain HTTP/1.1 at `server`.
     ///
     /// The command of a request is its verb (`get`, `list`, `watch`, `create`, `update`, `delete`), or `check` for a
-    /// dry run. The arguments are the name of the object and the body. A reply is the status code, a space and the
-    /// body. Each event of a watch is a push with the command `watch`, except the bookmarks.
+    /// dry run. The arguments are the name of the object and the body. If the URL names no object, the last part of its
+    /// path replaces the name. A reply is the status code, a space and the body. Each event of a watch is a push with
+    /// the command `watch`, except the bookmarks.
     ///
     /// # Errors
     ///
@@ -302,7 +303,7 @@ impl Proxy {
     /// Starts to describe a fault for the pushes that match. A push is a message that the server sends without a
     /// request. It has a command and arguments like a request. For Redis these are the words of a message to a
     /// subscriber (`message`, the channel, the text). For the others see [`start_etcd`](Proxy::start_etcd),
-    /// [`start_zookeeper`](Proxy::start_zookeeper) and [`start_postgres`](Proxy::start_postgres).
+    /// [`start_zookeeper`](Proxy::start_zookeeper), [`start_postgres`](Proxy::start_postgres) and `start_kubernetes`.
     pub fn when_pushed(&self, push: Request) -> WhenPushed<'_> {
         WhenPushed { shared: &self.shared, push, every_time: false }
     }

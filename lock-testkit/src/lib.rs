@@ -20,7 +20,7 @@
 //! | [`support`] | helpers for most tests of a lock: make a claim, acquire a lock, wait for a condition |
 //! | [`suite`] | one trial for each rule of the `Backend` contract, run against a backend on its real store |
 //! | [`sweep`] | disturbs each message of a backend in each way, and checks that a lock never has too many holders |
-//! | [`driver`] | makes a backend a program that Hasp's comparison can measure and break |
+//! | [`driver`] | turns a backend into a program that Hasp's comparison can measure and test with faults |
 
 mod deprecated;
 pub mod driver;

@@ -1,4 +1,4 @@
-//! Reports each attempt that is played again, so that no repetition goes unnoticed.
+//! Reports each attempt that is repeated, so that no repetition goes unnoticed.
 //!
 //! A failed test is never retried. An attempt is repeated only if a slow machine made it inconclusive:
 //!

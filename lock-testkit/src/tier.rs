@@ -1,4 +1,4 @@
-//! How much Hasp's own tests play. It may change in any release.
+//! Chooses the sizes of Hasp's own tests by their tier. It may change in any release.
 
 /// Whether this is `./x test --full`, which sets `HASP_FULL`.
 #[must_use]

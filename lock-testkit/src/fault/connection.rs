@@ -24,7 +24,7 @@ use super::tap::{Message, Tap};
 /// wait in the sockets.
 const MAX_QUEUED: usize = 4_096;
 
-/// A read of fewer bytes has taken all that had arrived.
+/// The minimum free space in the buffer for each read. So a read that returns fewer bytes has emptied the socket.
 pub(super) const READ_SIZE: usize = 4_096;
 
 /// The state that all connections of a proxy share.
@@ -429,7 +429,7 @@ enum Next {
 
 /// Reads more bytes. Returns false at the end of the stream or after a reset of the connection.
 async fn read_more(from: &mut ReadHalf<'_>, received: &mut BytesMut) -> bool {
-    // Otherwise an opaque frame has 64 bytes, and a full queue of them makes a delay longer than it was set.
+    // Otherwise each opaque frame has only 64 bytes. Such frames fill the queue, which lengthens a configured delay.
     received.reserve(READ_SIZE);
     matches!(from.read_buf(received).await, Ok(length) if length > 0)
 }

@@ -123,9 +123,9 @@ impl Anomaly {
     /// Whether the protected data can be damaged. If not, the lock is safe, and only time is lost: a client waits for
     /// longer than it must, or for ever.
     ///
-    /// Two holders at once are not the only cause of damage. A token that is too great lets the resource accept
-    /// an earlier holder's write. A stolen lock, or a count that is too low, is free while its holder relies on it. A
-    /// client that gets a false answer keeps a result that no lock protected.
+    /// Two holders at once are not the only cause of damage. If tokens do not grow, the resource accepts an earlier
+    /// holder's write. A stolen lock, or a count that is too low, is free while its holder relies on it. A client that
+    /// gets a false answer keeps a result that no lock protected.
     #[must_use]
     pub const fn is_unsafe(self) -> bool {
         !matches!(self, Self::Stuck | Self::LostWakeup | Self::UnjustifiedBusy)

@@ -4,8 +4,8 @@ use super::claims::{Claim, by_key, claims};
 use super::event::{Event, Evidence, Phase};
 use super::maxima::Maxima;
 
-/// Attempts that were answered with "busy" although no other client can have had a queue entry during the attempt, and
-/// all that can have had the lock would have admitted it.
+/// Attempts that were answered with "busy" without a reason: no other client can have had a queue entry during the
+/// attempt, and the possible holders would have admitted it.
 pub(super) fn unjustified<'a>(events: &[&'a Event]) -> Vec<Evidence<'a>> {
     let claims = claims(events);
     let mut found = Vec::new();

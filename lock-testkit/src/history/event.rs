@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 /// An event. As a line of JSON: `{"t_ns":1200,"actor":"a","key":"k","op":"acquire","phase":"ok","hold":7}`.
 ///
-/// Empty fields are left out. [`Actor`](super::Actor) and [`History`](super::History) record consistent events. A
-/// program in another language may write the lines itself.
+/// Optional fields without a value are left out. [`Actor`](super::Actor) and [`History`](super::History) record
+/// consistent events. A program in another language may write the lines itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Event {

@@ -82,7 +82,7 @@ impl<'h, 'a> Group<'h, 'a> {
         let place = if mode.is_exclusive() { u32::MAX } else { rank(mode) };
         let mut others = self.by_rank.range(..=place).map(|(_, (_, holds))| holds.len()).sum();
         let mut refused = (!admits(others, mode)).then_some(mode);
-        // The new hold is also a predecessor of those with a later rank. The last of each rank has the most.
+        // The new hold also precedes those with a later rank. The last hold of each rank has the most predecessors.
         for (_, (later, holds)) in self.by_rank.range(place..).filter(|(rank, _)| **rank > place) {
             others += holds.len();
             refused = refused.or_else(|| (!admits(others, *later)).then_some(*later));

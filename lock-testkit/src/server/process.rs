@@ -54,7 +54,7 @@ impl Process {
     }
 
     /// As [`Process::command`], with options for `setpriv`, such as those that change the user. The kernel removes the
-    /// death signal when a process changes its user, so both are up to the same `setpriv`.
+    /// death signal when a process changes its user, so one `setpriv` must change the user and then set the signal.
     pub(crate) fn command_as(options: &[&str], program: impl AsRef<OsStr>) -> Command {
         let mut command = Command::new("setpriv");
         command

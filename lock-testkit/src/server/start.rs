@@ -12,7 +12,7 @@ use super::process::Process;
 use crate::support::next_pause;
 
 /// Starts a server with its output in `log`, and waits until `check` succeeds. The error contains what the server has
-/// logged since this start, and names it as its log file is named. If a port is in use, it is `AddrInUse`.
+/// logged since this start, and calls the server by the stem of `log`. If a port is in use, its kind is `AddrInUse`.
 pub(super) fn start<T>(
     mut command: Command,
     log: &Path,

@@ -20,9 +20,9 @@ const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// A private `ZooKeeper` ensemble on 127.0.0.1 with one or more members, reserved ports and a temporary directory.
 /// Dropping it kills the servers and removes the directory. The same happens when this process is killed.
 ///
-/// The servers answer every four-letter command. They do not wait until data is on disk, so a killed server loses
-/// nothing, but a power failure could lose data. The data survives a [`restart`](ZooKeeperEnsemble::restart), unless it
-/// is [wiped](ZooKeeperEnsemble::wipe). All methods are synchronous.
+/// The servers answer every four-letter command. They do not wait until data is on disk. So a power failure could lose
+/// data, but killing a server loses nothing. The data survives a [`restart`](ZooKeeperEnsemble::restart), unless it is
+/// [wiped](ZooKeeperEnsemble::wipe). All methods are synchronous.
 ///
 /// It uses the jars of Debian's package `zookeeper` in `/usr/share/java`, or the class path in the variable
 /// `HASP_ZOOKEEPER_CLASSPATH`, and `java` on PATH. It needs Linux.

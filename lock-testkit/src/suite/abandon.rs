@@ -89,7 +89,7 @@ pub(super) fn trials(suite: &mut Suite) {
         let held = hold(fixture, &*ours, &key("still")).await?;
         let (still, stop) = (claim(fixture, &held.claim.key, long(fixture)), Stop::new());
         let reports = format!("the wait for `{}` is reported to the driver", still.key);
-        // The wait is not polled after this, and is dropped with the trial's runtime.
+        // The wait is not polled after this, and is dropped only at the end of the trial.
         let mut wait = pin!(theirs.acquire(&still, &stop));
         tokio::select! {
             ended = &mut wait => panic!("wait for `{}` while it is held: expected to go on, got {ended:?}", still.key),

@@ -135,7 +135,7 @@ pub(super) fn trials(suite: &mut Suite) {
         assert_free(fixture, &*client, &grant.claim.key).await
     });
 
-    // Re-entrant: the same, if an inner hold with a longer ttl has extended the lock beyond the end of the outer hold.
+    // Re-entrant: a repeated claim of an inner hold counts once, even if that hold has outlived the outer one.
     suite.when(reentrant && idempotent && entry, "acquire::a_longer_re_entry_again_counts_once", async |fixture| {
         let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
         let outer = hold_shortly(fixture, &*ours, &key("longer")).await?;
@@ -321,7 +321,7 @@ pub(super) fn expect_sent_since(before: Moment, grant: &Grant) {
     expect_so(step, (before..=Moment::now()).contains(&grant.sent_at), "a moment during the call", grant.sent_at);
 }
 
-/// What a caller can see of the course of a call.
+/// The times of a call that its caller can observe.
 struct CallTimes {
     began: Moment,
     /// The start and the end of its last wait.
@@ -342,13 +342,13 @@ impl CallTimes {
         Ok((answer.await?, Self { began, last_wait, ended: Moment::now() }))
     }
 
-    /// Whether a request fits between this moment and the end of the call. Any number of reads may come before it.
+    /// Whether a request fits between `sent_at` and the end of the call. Any number of reads may come before it.
     fn has_request_after(&self, sent_at: Moment) -> bool {
         let latest_share = match self.last_wait {
             Some((since, _)) if sent_at <= since => 1.0,
             // The call has not waited again, so only a request that blocks could follow.
             Some((_, until)) if sent_at >= until => 0.5,
-            // The requests are out of sight, as in another task. Passing on their answer takes some time, too.
+            // Another task may send the requests, unseen by the caller. Passing on their answer takes some time, too.
             _ => 0.9,
         };
         let [before, all] = [sent_at, self.ended].map(|moment| moment.saturating_duration_since(self.began));

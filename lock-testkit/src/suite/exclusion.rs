@@ -51,7 +51,7 @@ async fn contend(client: Arc<dyn Backend>, claims: Vec<Claim>, counter: Arc<Coun
     Ok(())
 }
 
-/// One contender for each mode acquires one key again and again. Those at work must admit each that enters.
+/// Runs one contender for each mode on the same key. The current holders must admit every new holder.
 pub(super) async fn contend_in_modes(fixture: &dyn Fixture, modes: &[Mode]) -> Result<()> {
     let (clients, key) = ([fixture.connect().await, fixture.connect().await], key("contend"));
     let at_work = Arc::new(Mutex::new(Vec::new()));

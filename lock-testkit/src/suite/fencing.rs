@@ -12,7 +12,7 @@ use super::trial::Suite;
 pub(super) fn trials(suite: &mut Suite) {
     let &mut Suite { entry, fenced, server_clock, stride, .. } = suite;
 
-    // Tokens grow with every kind of hand-over between two clients, and are exactly representable as a double.
+    // Tokens grow with every kind of hand-over. A double holds them exactly, unless they come from consensus.
     suite.when(fenced, "fencing::tokens_strictly_grow_over_hand_overs", async move |fixture| {
         let clients = [fixture.connect().await, fixture.connect().await];
         let key = key("grow");

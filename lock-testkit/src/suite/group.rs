@@ -103,12 +103,12 @@ async fn one_release_of_a_writer_admits_all_that_fit(fixture: &dyn Fixture, mode
     assert_free(fixture, &*clients[0], &key).await
 }
 
-/// The hold just before the writer ends first.
+/// The later hold is released first, so a writer that watches only its predecessor would get the lock too early.
 async fn a_waiting_writer_follows_the_last_release(fixture: &dyn Fixture, mode: Mode) -> Result<()> {
     let ([ours, theirs], key, [first, second]) = two_holds(fixture, mode).await?;
     let writer = Waiter::start(Arc::clone(&theirs), claim(fixture, &key, long(fixture))).await;
     release_held(&*theirs, &second).await?;
-    // A wrong grant has the time of these two requests to arrive.
+    // These two requests give a wrong grant time to arrive.
     renew(&*ours, &first, first.ttl).await?;
     assert_holders(&*theirs, &key, "with one hold and a waiting writer", 1).await?;
     writer.assert_waiting();

@@ -58,8 +58,8 @@ pub(super) fn trials(suite: &mut Suite) {
     });
 }
 
-/// Pairs of texts that some collation, encoding or short hash (FNV-1a, CRC-32, Java's) treats as equal. They are at the
-/// start of the name, because there a collision of a hash persists.
+/// Texts that some collation, encoding or short hash (FNV-1a, CRC-32, Java's) confuses with each other. They begin the
+/// name, because two colliding texts still collide if the same suffix follows.
 const CONFUSED: &[&str] = &[
     "🔒",
     "🔑",

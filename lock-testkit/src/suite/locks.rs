@@ -87,7 +87,7 @@ pub(super) fn trials(suite: &mut Suite) {
         release_guard(guard).await
     });
 
-    // The waits are dropped at different moments: before the first poll, during a request, and while waiting in the
+    // The waits are dropped at different moments: just after the first poll, during a request, and while waiting in the
     // queue.
     suite.always("locks::a_dropped_wait_leaves_nothing", async move |fixture| {
         let (locks, others) = (locks(fixture).await, fixture.connect().await);

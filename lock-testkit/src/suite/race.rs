@@ -18,7 +18,7 @@ use super::fixture::Fixture;
 use super::steps::{claim, hold, hold_until_it_ends, key, long, renew};
 use super::trial::Suite;
 
-/// At how many of its waits a call is paused. A request has one wait or a few.
+/// The greatest number of waits at which a call is paused. A request waits once or a few times.
 const MOST_WAITS: usize = 16;
 
 pub(super) fn trials(suite: &mut Suite) {
@@ -50,7 +50,7 @@ pub(super) fn trials(suite: &mut Suite) {
     });
 
     suite.when(excludes && atomic_renewal, "race::a_paused_renewal_leaves_the_next_holder_alone", async |fixture| {
-        // A much longer ttl shows if it is given to the next holder.
+        // The ttl is much longer, so the trial notices if the store applies it to the next holder's lock.
         let factor = if fixture.guarantees().expiry == Expiry::Entry { 10 } else { 1 };
         pause_at_each_wait(fixture, "renewal", async |client, old| renew(client, old, old.ttl * factor).await).await
     });
@@ -101,7 +101,7 @@ async fn pause_at_each_wait<T>(
     Ok(())
 }
 
-/// Runs a call until it has been woken this often, and leaves it before it sees why. It may end earlier.
+/// Polls a call `waits` times, and returns at its next wake-up without polling it. Returns its output if it ends first.
 async fn run_for<T>(waits: usize, mut call: Pin<&mut impl Future<Output = T>>) -> Option<T> {
     let mut polls = 0..waits;
     poll_fn(|context| polls.next().map_or(Poll::Ready(None), |_| call.as_mut().poll(context).map(Some))).await

@@ -186,7 +186,7 @@ pub(super) async fn hold_after(
     hold_soon(fixture, client, key, MARGIN).await.map(drop)
 }
 
-/// Checks that a client holds the lock.
+/// Checks that the lock is held: `client` tries to acquire it for a new owner, and must be refused.
 pub(super) async fn assert_held(fixture: &dyn Fixture, client: &dyn Backend, key: &LockKey) -> Result<()> {
     let other = claim(fixture, key, short(fixture));
     let granted = client.try_acquire(&other).await?;

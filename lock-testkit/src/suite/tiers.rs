@@ -14,7 +14,7 @@ use crate::tier;
 pub const REQUEST_LIMIT: Duration = Duration::from_secs(5);
 
 /// Like [`run`](super::run). Each of the `variants` differs from one of the `fixtures` only in how it reaches the
-/// store, so it gets every trial only in the full tier. The quick tier also plays fewer rounds of a trial.
+/// store, so it gets every trial only in the full tier. The quick tier also runs fewer rounds of a trial.
 pub fn run_with_variants(
     fixtures: impl IntoIterator<Item = Arc<dyn Fixture>>,
     variants: impl IntoIterator<Item = Arc<dyn Fixture>>,

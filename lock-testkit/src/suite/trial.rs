@@ -20,7 +20,7 @@ type Run = Box<dyn FnOnce(&dyn Fixture) -> Result<(), Failed> + Send>;
 /// The trials for a backend, and the properties that determine which trials apply.
 pub(super) struct Suite {
     pub(super) trials: Vec<Trial>,
-    /// A trial with many similar rounds plays every n-th of them.
+    /// A trial with many similar rounds runs only every n-th round.
     pub(super) stride: usize,
     /// An entry that is not renewed ends by its own ttl.
     pub(super) entry: bool,
@@ -39,7 +39,7 @@ pub(super) struct Suite {
     /// The store compares the owner before it acts.
     pub(super) checked_release: bool,
     pub(super) checked_renewal: bool,
-    /// It does both in one step.
+    /// The store compares the owner and acts in one atomic step.
     pub(super) atomic_release: bool,
     pub(super) atomic_renewal: bool,
     /// The store notifies waiters.

@@ -150,9 +150,9 @@ pub(super) fn trials(suite: &mut Suite) {
         hold_after(fixture, &*ours, &held.claim.key, grant.sent_at, grant.ttl).await
     });
 
-    // A stall that the holder of a free lock survives must not cost a waiter its lock. A session is kept alive by its
-    // own schedule, so its grants may be as old as a lease that is due for renewal. The waits end at different moments
-    // of that schedule.
+    // A grant after a wait must last as long as the grant of a free lock, so that it survives the same stall. A session
+    // is renewed on its own schedule, so its grants may be as old as a lease that is due for renewal. The waits end at
+    // different moments of that schedule.
     suite.always("wait::a_grant_after_a_wait_has_the_margin_of_a_free_lock", async move |fixture| {
         const STEP: Duration = Duration::from_millis(1_400);
         // For a request that was on its way at the release.
@@ -186,7 +186,7 @@ pub(super) fn trials(suite: &mut Suite) {
         Ok(())
     });
 
-    // Nothing may have kept the session alive since its last grant.
+    // The backend may have stopped renewing the session after its last grant was released.
     suite.when(session, "wait::a_grant_in_an_idle_session_is_not_overdue_for_renewal", async |fixture| {
         let client = fixture.connect().await;
         let lease = Lease::renewed(store_ttl(fixture, Duration::from_secs(9)));

@@ -37,7 +37,7 @@ pub(super) const PRIORITY: u8 = 0x20;
 ///
 /// The forwarded bytes differ from the received ones in two ways, so that one stream can be held without the others. A
 /// DATA frame with parts of two messages becomes two frames. Header blocks are encoded again without HPACK's dynamic
-/// table. All streams share that table, so with it their order could not change.
+/// table. All streams share that table, so blocks that use it could not be reordered.
 pub(super) struct Http2 {
     direction: Direction,
     preface_due: bool,

@@ -2,8 +2,8 @@ use bytes::Bytes;
 
 use super::{Frame, Kind, Part, Scripts, http2};
 
-/// An error that a client gets for one request. The proxy sends the server a request without effect instead, so that
-/// the replies stay in order, and replaces the reply.
+/// An error that a client gets for one request. In most cases the proxy replaces the request with one that has no
+/// effect, so that the replies stay in order. If necessary, it then replaces the reply with the error.
 #[derive(Clone, Debug)]
 pub(crate) enum Refusal {
     /// The first word of the error.
@@ -18,7 +18,7 @@ pub(crate) enum Refusal {
     Postgres(&'static str),
     /// The status code and the message.
     Kubernetes(u16, &'static str),
-    /// The API server applies the request, and answers 504 all the same.
+    /// The API server applies the request, but the client gets the status 504.
     AppliedLate,
 }
 
@@ -91,7 +91,7 @@ impl Refusal {
                 let length = u32::try_from(4 + sql.len()).expect("the statement is short");
                 [b"Q", &length.to_be_bytes()[..], sql.as_bytes()].concat().into()
             }
-            // The events of a watch would follow the error.
+            // A watch is not forwarded, because its events would follow the error.
             Self::AppliedLate if words[0] != "watch" => frame.bytes.clone(),
             Self::Kubernetes(..) | Self::AppliedLate => {
                 Bytes::from_static(b"GET /livez/ping HTTP/1.1\r\nHost: a\r\n\r\n")

@@ -21,9 +21,9 @@ use crate::{Process, TempFolder};
 /// A private `PostgreSQL` server on 127.0.0.1, with a reserved port and a temporary directory. Dropping it kills the
 /// server and removes the directory. The same happens when this process is killed.
 ///
-/// The superuser `hasp` and its database `hasp` need no password. The server does not wait until data is on disk, so a
-/// killed server loses nothing, but a power failure could lose data. All methods are synchronous and short, so sync and
-/// async tests may call them.
+/// The superuser `hasp` and its database `hasp` need no password. The server does not wait until data is on disk. So a
+/// power failure could lose data, but killing the server loses nothing. All methods are synchronous and short, so sync
+/// and async tests may call them.
 ///
 /// The programs are those in the directory that the variable `HASP_POSTGRES_BIN` names, or those of the newest version
 /// in Debian's `/usr/lib/postgresql`, or those on PATH. If this process is root, the server runs as the user `nobody`,
@@ -124,8 +124,8 @@ impl PostgresServer {
         self.process().pid()
     }
 
-    /// Runs SQL over a new connection as the superuser, and returns the rows of the last statement that has any. Each
-    /// value is text; `None` is NULL.
+    /// Runs SQL over a new connection as the superuser, and returns the rows of the last statement with a result set.
+    /// Each value is text; `None` is NULL.
     ///
     /// Several statements run in one transaction.
     ///

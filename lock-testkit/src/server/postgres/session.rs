@@ -18,7 +18,7 @@ pub(super) fn socket(directory: &Path, port: u16) -> PathBuf {
     directory.join(format!(".s.PGSQL.{port}"))
 }
 
-/// Runs SQL over a new connection to the Unix socket, and returns the rows of the last statement that has any.
+/// Runs SQL over a new connection to the Unix socket, and returns the rows of the last statement with a result set.
 ///
 /// The format of the messages is in the chapter "Frontend/Backend Protocol" of `PostgreSQL`'s documentation.
 pub(super) fn query(socket: &Path, database: &str, sql: &str) -> io::Result<Rows> {

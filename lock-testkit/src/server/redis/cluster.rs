@@ -152,8 +152,8 @@ impl RedisCluster {
             let last = next.min(SLOTS) - 1;
             master.command::<()>(&["CLUSTER", "ADDSLOTSRANGE", &first.to_string(), &last.to_string()])?;
         }
-        // Different from the start, so that no collision is resolved. That could leave a replica with the greatest
-        // epoch, which it would not raise for a takeover.
+        // Each node gets its own epoch, so Redis has no collision to resolve. Resolving one could leave a replica with
+        // the greatest epoch, which it would not raise for a takeover.
         for (epoch, node) in (1_u16..).zip(replicas.iter().chain(masters)) {
             node.command::<()>(&["CLUSTER", "SET-CONFIG-EPOCH", &epoch.to_string()])?;
         }

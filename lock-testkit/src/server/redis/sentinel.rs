@@ -10,16 +10,16 @@ use super::server::{RedisServer, RedisServerBuilder};
 /// How long the sentinels may take to find each other, and to start a failover.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Timings in milliseconds that the sentinels use until they have found each other. Sentinels have no configuration
-/// options for them. By default they would announce themselves every two seconds, and ask the master for its replicas
-/// every ten seconds. They would also do nothing for half a minute after a pause of two seconds, which happens on a
-/// busy machine.
+/// Timings in milliseconds that let the sentinels find each other quickly. Sentinels have no configuration options for
+/// them. By default they would announce themselves every two seconds, and ask the master for its replicas every ten
+/// seconds. They would also do nothing for half a minute after a pause of two seconds, which happens on a busy machine.
 const DISCOVERY_TIMINGS: [&str; 8] =
     ["PUBLISH-PERIOD", "100", "INFO-PERIOD", "500", "TILT-TRIGGER", "60000", "TILT-PERIOD", "1000"];
 
-/// The timing after that. If another server calls itself a master for four of these periods, a sentinel turns it into a
-/// replica. The sentinel that leads a failover may need a second to notice that the replica is the new master, and only
-/// then notifies the others. With a shorter period the others would undo the failover.
+/// The one timing that changes once they have found each other. If another server calls itself a master for four of
+/// these periods, a sentinel turns it into a replica. The sentinel that leads a failover may need a second to notice
+/// that the replica is the new master, and only then notifies the others. With a shorter period the others would undo
+/// the failover.
 const NORMAL_TIMINGS: [&str; 2] = ["PUBLISH-PERIOD", "1000"];
 
 /// A private Redis with Sentinel: a master, its replica, and three sentinels. Two sentinels must agree on a failover.

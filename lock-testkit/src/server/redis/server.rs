@@ -176,7 +176,7 @@ impl RedisServer {
     }
 
     /// Sends a command over a new connection, with all permissions, and returns its reply. Use it for commands such as
-    /// CONFIG SET, SCRIPT FLUSH, FLUSHALL, CLIENT KILL and DEBUG, or to read the data of a lock.
+    /// CONFIG SET, SCRIPT FLUSH, FLUSHALL and CLIENT KILL, or to read the data of a lock.
     ///
     /// # Errors
     ///
@@ -187,7 +187,7 @@ impl RedisServer {
         self.admin.command(arguments)
     }
 
-    /// The numbers of holds in the hash of a re-entrant lock, one for each owner. It has the format of Redisson.
+    /// The numbers of holds in the hash of a re-entrant lock, one for each owner. The hash has Redisson's format.
     ///
     /// # Errors
     ///
