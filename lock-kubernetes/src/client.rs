@@ -106,7 +106,7 @@ impl Client {
         self.request_limit.saturating_add(Duration::from_secs(last.min(SLOWEST_WRITE_SECS)))
     }
 
-    /// The longest that the next request may take, if it needs a new connection.
+    /// The longest that the next request may take, if it needs a new connection. This omits the extra time of a write.
     pub(crate) fn longest_request(&self) -> Duration {
         let login = Some(self.logins.last()).filter(|login| login.due_at <= Moment::now()).map(|login| login.took);
         self.read_timeout().saturating_add(self.pool.last_handshake() + login.unwrap_or_default())

@@ -21,7 +21,7 @@ pub struct Diagnosis {
     pub version: String,
     /// Its time, rounded down to a second. Without it, only a waiter can take over from a crashed holder.
     pub time: Option<SystemTime>,
-    /// The verbs that Hasp uses, and that the client may not use on every Lease of the namespace.
+    /// The verbs that Hasp uses but the client lacks. A verb counts as missing if it is allowed only for some Leases.
     pub missing_verbs: Vec<&'static str>,
     /// A Role that grants all verbs that Hasp uses, as one line of JSON for `kubectl apply`.
     pub role: String,

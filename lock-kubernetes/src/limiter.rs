@@ -32,7 +32,7 @@ impl Limiter {
         let mut turn = pin!(self.free.acquire());
         let _turn = loop {
             let served = self.served.load(Ordering::Relaxed);
-            // A call has up to three requests.
+            // Allow for three requests. A call usually sends fewer, but conflicts can make it send more.
             match timeout(client.longest_request().saturating_mul(3), &mut turn).await {
                 Ok(turn) => break turn,
                 Err(_) if self.served.load(Ordering::Relaxed) != served => {}

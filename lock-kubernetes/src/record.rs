@@ -20,8 +20,8 @@ use crate::name;
 pub(crate) const TEMPORARY: &str = "hasp/temporary";
 /// The annotation with the key of a hashed name.
 const KEY: &str = "hasp/key";
-/// The annotations of the holder. client-go keeps them when it takes over, so they count only if the holder ends with
-/// the claim.
+/// The annotations with the holder's claim id and token. client-go keeps them when it takes over, so they are valid
+/// only if `holderIdentity` ends with this claim id.
 const CLAIM: &str = "hasp/claim";
 const TOKEN: &str = "hasp/token";
 

@@ -108,8 +108,8 @@ impl Dialer {
 }
 
 impl Identity {
-    /// Avoids the usual constructor of rustls, which refuses a certificate that it cannot parse, such as X.509 version
-    /// 1. Only the server needs to parse a client certificate.
+    /// Avoids the usual constructor of rustls, which refuses a certificate that it cannot parse, such as one in
+    /// X.509 version 1. Only the server needs to parse a client certificate.
     fn certified_key(&self, provider: &CryptoProvider) -> Result<CertifiedKey, &'static str> {
         let chain = CertificateDer::pem_slice_iter(&self.chain).collect::<Result<Vec<_>, _>>().ok();
         let chain = chain.filter(|chain| !chain.is_empty()).ok_or("the client certificate is not in PEM")?;

@@ -42,7 +42,7 @@ impl Record {
         self.holder().is_some() && self.terms_written_at().is_none() && self.has_ended(Duration::ZERO, Duration::ZERO)
     }
 
-    /// Whether the lease was still running by its holder's clock.
+    /// Whether the lease was still running according to `renewTime`, which comes from the holder's clock.
     pub(crate) fn looks_renewed(&self) -> bool {
         let age = self.spec.renew_time.as_ref().and_then(|time| self.time_since(time.0));
         age.is_none_or(|age| age < self.lifetime(Duration::ZERO))
@@ -53,7 +53,7 @@ impl Record {
         Self { answered_at: None, ..self }
     }
 
-    /// The rest of the ttl, which is up to two seconds too long.
+    /// Estimates the remaining ttl. The estimate may be up to two seconds too long.
     pub(super) fn rest_of_ttl(&self) -> Option<Duration> {
         let age = self.time_since(self.terms_written_at()?)?;
         let ttl = if self.owners(TTL).any(is_ours) { self.granted_ttl() } else { self.ttl() };
