@@ -27,8 +27,8 @@ const MAX_LISTED: usize = 1_024;
 /// How many names are read for each new key, on average.
 const LISTED_PER_KEY: usize = 32;
 
-/// How many entries are examined for each new key, on average. So about a quarter of all entries are past their
-/// retention.
+/// How many entries are examined for each new key, on average. The store stops growing when one of them is old
+/// enough to be removed, that is, when about a quarter of all entries are past their retention.
 pub(crate) const EXAMINED: usize = 4;
 
 #[derive(Debug)]

@@ -252,7 +252,7 @@ impl Backend for Local {
     }
 
     async fn release(&self, grant: &Grant) -> Result<Release> {
-        /// Marks cannot be counted, so one stands for this many waiters.
+        /// The holder cannot count the marks on its key. If there is any, it reports this many waiters.
         const WAITERS: u64 = 8;
         /// If the lock was held for less than this, only one release in eight looks for a mark, to keep tight loops
         /// fast.

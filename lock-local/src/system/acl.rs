@@ -10,7 +10,8 @@ use std::path::Path;
 use rustix::fs::{XattrFlags, fsetxattr, getxattr};
 use rustix::io::Errno;
 
-/// Its value is [`VERSION`], and then the tag, the permissions and the id of each entry (`linux/posix_acl_xattr.h`).
+/// The extended attribute that stores an ACL. Its value is [`VERSION`], and then the tag, the permissions and the id of
+/// each entry (`linux/posix_acl_xattr.h`).
 const ATTRIBUTE: &str = "system.posix_acl_access";
 const VERSION: [u8; 4] = 2_u32.to_le_bytes();
 const MAX_SIZE: usize = 65_536;

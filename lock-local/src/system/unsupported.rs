@@ -1,4 +1,4 @@
-//! Takes the place of `system.rs` on every system except Linux, where each constructor fails.
+//! Takes the place of `system.rs` on every system except Linux. It makes each constructor fail.
 
 use std::fs::{File, OpenOptions};
 use std::io;
