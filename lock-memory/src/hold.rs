@@ -10,7 +10,7 @@ use lock_core::{FencingToken, Moment, Owner};
 /// permits. Each claim has its own ttl. After a claim with a long ttl is released, the hold therefore ends with the
 /// shorter ttls of the others.
 ///
-/// There may be thousands of claims, so each operation takes logarithmic time.
+/// There may be thousands of claims, so adding, renewing or removing one takes logarithmic time.
 #[derive(Debug)]
 pub(crate) struct Hold {
     /// `None` for a group.

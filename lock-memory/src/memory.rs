@@ -31,7 +31,7 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 ///
 /// Readers and permits wait in the same queue. Consecutive ones get the lock together, as far as their modes allow.
 ///
-/// An owner can re-enter a lock that it already holds, even if other clients are waiting. Each of its claims has its
+/// A writer can re-enter a lock that it already holds, even if other clients are waiting. Each of its claims has its
 /// own ttl, and the lock is free when the last claim has ended. Fencing tokens come from one counter for the whole
 /// table, so they grow across all keys.
 ///

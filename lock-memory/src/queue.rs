@@ -31,13 +31,13 @@ pub(crate) struct Waiter {
     pub(crate) recheck: Arc<Notify>,
 }
 
-/// The waiters of one key. Each operation takes logarithmic time, also when waiters leave in any order.
+/// The waiters of one key. Joining and leaving take logarithmic time, in whatever order the waiters leave.
 ///
 /// Only the first waiter has a timer for the end of the current hold. The others sleep.
 #[derive(Debug, Default)]
 pub(crate) struct Queue {
     waiters: BTreeMap<Ticket, Waiter>,
-    /// The same waiters by owner, because all waiters of an owner get the lock together.
+    /// The same waiters by owner, because all exclusive waiters of an owner get the lock together.
     by_owner: BTreeSet<(Owner, Ticket)>,
     /// The waiter that has a timer for the end of the hold, and the time of that timer.
     watch: Option<(Ticket, Moment)>,

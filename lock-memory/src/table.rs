@@ -1,8 +1,8 @@
 //! The algorithm of [`Memory`](crate::Memory): a FIFO queue lock with leases. It follows no published algorithm.
 //!
 //! 1. **Acquire.** If the lock is free, the claim gets it, with the next fencing token. The claims that hold a lock
-//!    together form its *hold*. A claim joins the hold if its owner holds the lock. So does a reader or a permit, if
-//!    the holders admit it and nobody waits. Any other claim joins the end of the queue.
+//!    together form its *hold*. An exclusive claim joins the hold if its owner is the writer. A reader or a permit
+//!    joins it if the holders admit it and nobody waits. Any other claim joins the end of the queue.
 //! 2. **Renew.** If the claim still holds the lock, its ttl restarts.
 //! 3. **Release.** The claim leaves the hold, as it does at the end of its ttl. In the same step, the waiters get
 //!    the lock in their order, until one is not admitted.
@@ -20,7 +20,7 @@ use tokio::sync::{Notify, oneshot};
 use crate::hold::Hold;
 use crate::queue::{Queue, Ticket, Waiter};
 
-/// The table does not remove expired entries while it has fewer keys than this.
+/// While the table has fewer keys than this, it removes an expired entry only when a request uses its key.
 pub(crate) const MIN_SWEEP_SIZE: usize = 64;
 
 /// All locks of one [`Memory`](crate::Memory). A key without a holder and waiters has no entry.
