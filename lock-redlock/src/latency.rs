@@ -9,8 +9,8 @@ use crate::RedlockOptions;
 
 /// What the last calls have shown about one node.
 pub(crate) struct Latency {
-    /// Grows with replies that miss the node timeout. The connection does not count them as late if they arrive within
-    /// its own request timeout.
+    /// Grows when a reply takes longer than `MAX_NODE_TIMEOUT`. The connection's own request timeout may be longer, so
+    /// the connection may not notice that such a reply is late.
     node_timeout: RequestLimit,
     is_failing: AtomicBool,
 }

@@ -1,4 +1,4 @@
-//! Wakes a waiter by the messages of several nodes.
+//! Wakes a waiter when its lock is released. Each node announces a release with a message of its own.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -16,14 +16,14 @@ use crate::node::Node;
 use crate::options::RedlockOptions;
 use crate::round::majority;
 
-/// With this many waiters (a *crowd*), a further waiter subscribes on only one node, because each message costs time.
-/// If that waiter misses a release, the others still notice it.
+/// This many waiters or more are a *crowd*. A waiter that joins a crowd subscribes on only one node, because each
+/// message costs time. If that waiter misses a release, the others still notice it.
 const CROWD: u64 = 3;
 
 /// The subscriptions of a waiter, at most one on each node. They end when this is dropped.
 ///
-/// A majority is enough, because every holder has a vote on one of these nodes. If a subscription is lost, the waiter
-/// subscribes on all nodes.
+/// Subscriptions on a majority are enough, because every holder has a vote on one of those nodes. If fewer than
+/// `needed` subscriptions are known to be alive, the waiter subscribes on all nodes.
 pub(crate) struct Listeners<'a> {
     nodes: &'a [Node],
     options: &'a RedlockOptions,
@@ -31,7 +31,7 @@ pub(crate) struct Listeners<'a> {
     channel: &'a str,
     /// For each node, the subscription, if there is one.
     listeners: Vec<OnceLock<Listener>>,
-    /// How many subscriptions the waiter needs.
+    /// How many live subscriptions the waiter needs: a majority of the nodes, or one if it has joined a crowd.
     needed: AtomicUsize,
     has_woken: AtomicBool,
 }
@@ -48,8 +48,8 @@ impl<'a> Listeners<'a> {
         Self { nodes, options, node_timeout, channel, listeners, needed, has_woken: AtomicBool::new(false) }
     }
 
-    /// Subscribes on as many of the nodes `holding` the lock as the waiter needs, in their order. Waits for their
-    /// confirmations, but no longer than the node timeout.
+    /// Subscribes on the first `needed` nodes of `holding`, which are the nodes that hold the lock. Waits for at most
+    /// the node timeout until they confirm. A confirmation wakes its listener, like a message.
     pub(crate) async fn join(&self, holding: Vec<usize>, waiters: u64) -> Result<&Self> {
         if waiters >= CROWD {
             self.needed.store(1, Ordering::Relaxed);
@@ -67,8 +67,8 @@ impl<'a> Listeners<'a> {
         Ok(self)
     }
 
-    /// Subscribes on all nodes if the waiter has joined a crowd that has since shrunk to a few `waiters`. A release
-    /// waits only for a majority, so it could otherwise miss this waiter's only node, and count no waiters.
+    /// Subscribes on all nodes if this waiter joined a crowd, but only a few `waiters` remain. A release counts the
+    /// waiters only on the majority that answers first. It could miss this waiter's node, and then nobody steps back.
     pub(crate) fn leave_crowd(&self, waiters: u64) {
         if waiters < CROWD && self.needed.load(Ordering::Relaxed) == 1 {
             self.join_all();
@@ -98,8 +98,8 @@ impl<'a> Listeners<'a> {
 }
 
 impl WakeSource for &Listeners<'_> {
-    /// Waits for messages from most of the subscribed nodes. After the first message, the slower nodes may still hold
-    /// the lock.
+    /// Waits for one message, and then briefly until a majority of the subscribed nodes has sent one. An attempt right
+    /// after the first message could fail, because the slower nodes may still hold the lock.
     fn woken(&self) -> impl Future<Output = ()> + Send {
         if !is_proven(self.proven_until()) {
             self.join_all();
@@ -111,14 +111,14 @@ impl WakeSource for &Listeners<'_> {
                 // Without a subscription, only the waiter's own timer starts the next attempt.
                 std::future::pending::<()>().await;
             }
-            // The other messages may be lost, or the holder may have had no vote on these nodes.
+            // The other messages may never arrive: they may be lost, or the holder had no vote on those nodes.
             let max_wait = self.options.retry_delay().min(self.node_timeout);
             let _all_or_late = timeout(max_wait, messages.take(needed - 1).count()).await;
             self.has_woken.store(true, Ordering::Relaxed);
         }
     }
 
-    /// Until when enough subscriptions are known to be alive.
+    /// Until when at least `needed` subscriptions are known to be alive.
     fn proven_until(&self) -> Option<Moment> {
         let proof = |listener: &OnceLock<Listener>| listener.get().and_then(WakeSource::proven_until);
         let mut proofs: Vec<_> = self.listeners.iter().map(proof).collect();
@@ -131,7 +131,8 @@ impl WakeSource for &Listeners<'_> {
     }
 }
 
-/// Estimates how many clients wait, from the numbers that some nodes have `woken`. In a crowd, no node knows them all.
+/// Estimates how many clients wait, from how many each node has `woken`. A crowd is spread over the nodes, so its
+/// counts are added. The sum is capped, because it counts a waiter once for each of its subscriptions.
 pub(crate) fn waiters(woken: impl Iterator<Item = u64> + Clone) -> u64 {
     let most = woken.clone().max().unwrap_or(0);
     if most < CROWD { most } else { woken.sum::<u64>().min(2 * most) }

@@ -329,8 +329,8 @@ impl Node {
         Ok(answer.map(|answer| Channel::waiters(connection, entry.names.channel(), answer)))
     }
 
-    /// Deletes the claim's vote if it is of `round` or an earlier one. Wakes the waiters if they may have taken this
-    /// claim for the holder.
+    /// Deletes the claim's vote if it comes from `round` or an earlier round. Wakes the waiters if they may have
+    /// mistaken this claim for the holder (`may_have_held`).
     pub(crate) async fn undo(&self, entry: &Entry, round: u64, may_have_held: bool) -> Result<Option<()>> {
         let (connection, channel) = self.publishing().await?;
         let args = [&*entry.claim, &round.to_string(), channel.to_publish(entry.names.channel()), channel.publish()];

@@ -145,7 +145,7 @@ impl Nodes {
             then();
             return;
         }
-        // Unless the round was refused, other clients may have taken this claim for the holder, so the undo wakes them.
+        // Unless the round was refused, waiters may have mistaken this claim for the holder, so the undo wakes them.
         let is_refused = round.lock().verdict() == Some(Verdict::Refused);
         let (nodes, entry) = (Arc::clone(&self.nodes), Arc::clone(entry));
         let undo = move |at: usize| -> BoxFuture<'static, ()> {
@@ -167,7 +167,7 @@ impl Nodes {
         }
     }
 
-    /// Whether a majority of the nodes wakes its waiters. Nodes that were never reached are not counted.
+    /// Whether a majority of the nodes wakes its waiters. A node that was never reached counts as not waking them.
     pub(crate) fn wake_up(&self) -> WakeUp {
         let pushing = self.iter().filter(|node| node.pushes()).count();
         if pushing >= majority(self.len()) { WakeUp::Push } else { WakeUp::Poll }

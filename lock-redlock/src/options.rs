@@ -34,10 +34,10 @@ pub struct RedlockOptions {
     pub node_limit: Option<Duration>,
     /// The shortest pause before a waiter tries again without being woken by a majority; 50 ms unless set.
     pub min_retry_delay: Duration,
-    /// The longest such pause; 150 ms unless set. Each pause is a random duration between the two. A waiter uses it if
-    /// its nodes do not publish, if only some of them have announced a release, and if it has found another claim's
-    /// vote on a node. It also limits the pauses of clients that have split the votes. Keep the difference well above
-    /// the duration of a round.
+    /// The longest such pause; 150 ms unless set. Each pause is a random duration between the two. A waiter pauses like
+    /// this if its nodes do not publish, if only some of them have announced a release, or if it has found another
+    /// claim's vote on a node. The pause after a split vote is never longer than this. Keep the difference between the
+    /// two delays well above the duration of a round.
     pub max_retry_delay: Duration,
     /// How long each node keeps the last fencing token after the lock has ended; a day unless set, and at most 365
     /// days. Each lock name takes memory for that long. Afterwards, new tokens still grow with the nodes' clocks.

@@ -42,8 +42,8 @@ use crate::{RedlockOptions, force, merge};
 ///
 /// # The debate
 ///
-/// Kleppmann ("How to do distributed locking", 2016) objects that Redlock depends on these timing assumptions although
-/// it looks like a consensus algorithm, that a holder that is paused after its check still writes, and that there is no
+/// Kleppmann ("How to do distributed locking", 2016) has three objections. Redlock depends on assumptions about timing,
+/// although it looks like a consensus algorithm. A holder that is paused after its check still writes. And there is no
 /// fencing token to stop that write. He recommends a single Redis where a lock only saves work, and a consensus system
 /// where correctness depends on it.
 ///
@@ -73,7 +73,7 @@ use crate::{RedlockOptions, force, merge};
 /// - to wake waiters: PUBLISH, SUBSCRIBE, UNSUBSCRIBE, PING and PUBSUB
 /// - to list: SCAN
 ///
-/// If a majority of the nodes lacks the permissions to wake waiters, they poll, and the [`Guarantees`] say so.
+/// Waiters poll unless the user has the permissions to wake them on a majority of the nodes. The [`Guarantees`] say so.
 #[derive(Debug)]
 pub struct Redlock {
     pub(crate) algorithm: Algorithm,

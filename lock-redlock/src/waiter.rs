@@ -1,4 +1,5 @@
-//! How a waiter tries to acquire a lock that other clients want, too.
+//! How a claim waits for a busy lock: it subscribes to the releases (`listeners.rs`), and tries again when it is woken.
+//! Waiters that try at the same time *split the votes*, so that none gets a majority. Random pauses keep them apart.
 //!
 //! A client that keeps taking the lock sometimes *steps back*: it waits without trying, so that others get a turn.
 
@@ -17,22 +18,22 @@ use crate::listeners::Listeners;
 use crate::merge::Refusals;
 
 /// The longest random pause before a woken waiter tries, in round trips per waiter. A shorter pause splits the votes
-/// more often. A longer pause gives fewer clients their turn.
+/// more often. A longer one helps the former holder to take the lock again, so fewer clients get a turn.
 const ROUNDS_PER_WAITER: u32 = 8;
 
-/// The longest random pause after a split vote, in round trips. It can be short, because most waiters have not tried.
+/// The longest random pause after a split vote, in round trips. It can be short, because only a few waiters took part.
 const ROUNDS_AFTER_SPLIT: u32 = 4;
 
-/// A waiter is overdue after this time multiplied by the number of waiters. It then shortens its pauses, to get the
-/// lock when the others step back. Short pauses cost requests, which is why a larger crowd waits longer first.
+/// A waiter is *overdue* once it has waited this long for each waiter of the lock. It then shortens its pause to fit
+/// into `STEP_BACK_GAP`. Short pauses cost requests, so a waiter among many becomes overdue later.
 const OVERDUE_AFTER: Duration = Duration::from_millis(50);
 
-/// From this number of waiters on, a client that steps back subscribes on one node instead of all. The releases then
-/// count it less reliably, but send far fewer messages.
+/// With at least this many waiters, a client that steps back subscribes on one node instead of all. A release may then
+/// miss this client when it counts the waiters, but it sends far fewer messages.
 const LARGE_CROWD: u64 = 8;
 
-/// Clients that step back leave the lock free for a little longer than this. An overdue waiter fits its pause and its
-/// two requests into it.
+/// Clients that step back leave the lock free for a little longer than this. To get the lock in that time, an overdue
+/// waiter must pause, read the lock on one node, and run a round. A waiter that is too distant runs only the round.
 const STEP_BACK_GAP: Duration = Duration::from_millis(60);
 
 /// A claim that waits for its lock.
@@ -44,7 +45,7 @@ pub(crate) struct Waiter<'a> {
     pub(crate) stop: &'a Stop,
 }
 
-/// A waiter that messages wake, and what it has learnt from its last round.
+/// The state of a waiter whose nodes announce releases. A waiter that polls does not need it.
 struct Contender<'a> {
     waiter: &'a Waiter<'a>,
     listeners: &'a Listeners<'a>,
@@ -55,12 +56,12 @@ struct Contender<'a> {
 struct LastRound {
     took: Duration,
     refusals: Refusals,
-    /// Whether the waiter has not reported this round yet.
+    /// Whether this is the round before the wait. The first `attempt` reports its refusal instead of asking again.
     is_new: bool,
 }
 
 impl Waiter<'_> {
-    /// Waits for a lock after a first round that the nodes have refused. A claim that steps back has had no round.
+    /// Waits for the lock. `refusals` come from the first round, or only count the waiters if the claim steps back.
     pub(crate) async fn wait(self, refusals: Refusals) -> Result<Option<Grant>> {
         let Self { algorithm, claim, ttl, entry, stop } = self;
         let (nodes, options) = (&algorithm.nodes, &algorithm.settings.options);
@@ -88,10 +89,10 @@ impl Waiter<'_> {
 }
 
 impl Contender<'_> {
-    /// Tries to acquire the lock, until a client has it.
+    /// Runs rounds until this claim gets the lock, or finds that another claim has it.
     ///
-    /// A waiter that is alone tries at once. If several are woken by the same release and try at once, they split the
-    /// votes. So each of them first pauses for a random time, and asks one node whether the lock is still free.
+    /// If other clients wait too, a woken waiter first pauses for a random time, and asks one node whether the lock is
+    /// still free. It does the same after a split vote, which is a refused round that shows no holder with a majority.
     async fn attempt(&self) -> Result<Attempt> {
         if std::mem::take(&mut self.last().is_new) {
             return Ok(Attempt::Busy { remaining: None });
@@ -99,7 +100,7 @@ impl Contender<'_> {
         let Waiter { algorithm, claim, ttl, entry, stop } = *self.waiter;
         let others = self.last().refusals.waiters.saturating_sub(1);
         let others = u32::try_from(others).unwrap_or(u32::MAX);
-        // A claim that has stepped back needs a round first, to know how long to pause.
+        // A pause is a multiple of the last round's duration. So a claim that has had no round tries at once.
         let is_woken = self.listeners.take_woken() && !self.last().refusals.nodes.is_empty();
         let took = self.last().took;
         let mut pause = (is_woken && others > 0)
@@ -113,7 +114,7 @@ impl Contender<'_> {
             if let Some(longest) = pause
                 && !self.is_free_after(longest).await
             {
-                // The node may hold a vote that is about to be undone, so do not sleep for long.
+                // The vote on that node may come from a lost round, and its undo wakes nobody. So try again soon.
                 return Ok(Attempt::Busy { remaining: Some(algorithm.settings.options.retry_delay()) });
             }
             let sent_at = Moment::now();
@@ -132,8 +133,8 @@ impl Contender<'_> {
         }
     }
 
-    /// Subscribes to the release of the lock on nodes that hold it. A claim that steps back has had no round, so it
-    /// knows no such nodes.
+    /// Subscribes on nodes that have refused the first round, because the holder has votes there. A claim that steps
+    /// back has had no round. It subscribes on all nodes in `woken`, or here on one node that is up (`LARGE_CROWD`).
     async fn listen(&self) -> Result<&Listeners<'_>> {
         let (mut holding, waiters) = {
             let LastRound { refusals, .. } = &*self.last();
@@ -142,12 +143,12 @@ impl Contender<'_> {
         if holding.is_empty() && waiters >= LARGE_CROWD {
             holding.extend(self.waiter.algorithm.nodes.iter().position(|node| node.needed_timeout().is_some()));
         }
-        // All waiters prefer the same nodes, so that these know the number of waiters.
+        // All waiters prefer the first nodes of the list, so that these nodes can count most of the waiters.
         holding.sort_unstable();
         self.listeners.join(holding, waiters).await
     }
 
-    /// Pauses for up to `longest`, and returns whether one node says that the lock is free.
+    /// Pauses for a random time up to `longest`. Returns false if a random node then has a vote, or if `stop` fires.
     async fn is_free_after(&self, longest: Duration) -> bool {
         let Waiter { algorithm: Algorithm { nodes, settings }, ttl, entry, stop, .. } = *self.waiter;
         let pause = longest.mul_f64(fastrand::f64()).min(settings.options.retry_delay());
