@@ -108,7 +108,7 @@ impl Failure {
         matches!(self, Self::Connect(SqlError::Io(error)) if error.kind() == std::io::ErrorKind::TimedOut)
     }
 
-    /// Whether a proxy has refused the login itself. It also does so while it cannot look up a valid user.
+    /// Whether a proxy, not the server, has refused the login. It also refuses a valid user that it fails to look up.
     pub(crate) fn is_refused_by_proxy(&self) -> bool {
         self.sqlstate().as_deref() == Some(INTERNAL) && self.diagnosis().kind == ErrorKind::Rejected
     }
@@ -133,7 +133,7 @@ impl Failure {
             && matches!(self.sqlstate().as_deref(), Some("42501" | "42704" | "42P01" | "42883" | "3F000"))
     }
 
-    /// Whether the server had closed the connection. Its process has ended, so the request cannot be applied later.
+    /// Whether the connection has broken, or the server has closed it. The request's effect may be unknown.
     pub(crate) fn is_closed(&self) -> bool {
         let (Self::Request(error) | Self::Partial(error)) = self else { return false };
         match error {

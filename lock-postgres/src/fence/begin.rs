@@ -36,7 +36,8 @@ struct Opening<'c> {
 impl Drop for Opening<'_> {
     fn drop(&mut self) {
         if !self.is_answered {
-            // Only `begin` sends SQL on its first poll. The connection reads the reply before its next request.
+            // `drop` can poll only once, so the ROLLBACK goes through `begin`: no other call sends SQL on its first
+            // poll. The connection reads the reply before its next request.
             drop(PgTransactionManager::begin(self.connection, Some("ROLLBACK".into())).now_or_never());
         }
     }

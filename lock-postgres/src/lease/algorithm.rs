@@ -107,8 +107,8 @@ impl Table {
         }
     }
 
-    /// Makes one attempt. If the lease is over but a transaction still blocks the lock, it ends that transaction if it
-    /// is stalled, and reports it otherwise. A commit that hangs is an error, because nobody holds the lock.
+    /// Makes one attempt. A transaction may block a lock whose lease is over. The attempt ends a stalled transaction,
+    /// and reports any other. A commit that hangs is an error and not "busy", because nobody holds the lock.
     async fn attempt(
         &self,
         claim: &Claim,
@@ -137,7 +137,7 @@ impl Table {
         Ok(attempt.unwrap_or(Attempt::Busy { remaining: Some(BLOCKED_RETRY_DELAY) }))
     }
 
-    /// Runs step 1. Returns `None` if the lock is free but was not granted, so that a transaction may be blocking it.
+    /// Runs step 1. Returns `None` if the lock is free but was not granted. A transaction may then be blocking it.
     async fn take(&self, claim: &Claim, id: &str, waiter: Option<&Waiter>, stop: &Stop) -> Result<Option<Attempt>> {
         let explain = |failure| explain(failure, NAME, "acquire").with_key(&claim.key);
         let ttl = Lease::GUARANTEES.round_ttl(claim.lease.ttl(), NAME, "acquire");
@@ -304,7 +304,7 @@ impl Table {
         let extensions = Vec::from_iter(batch.iter().zip(&ttls).map(|(renew, ttl)| Extension {
             key: renew.grant.claim.key.clone(),
             id: id(&renew.grant.claim),
-            // An invalid ttl is refused below, and -1 changes no lease unless the renewal is the last one.
+            // An invalid ttl is refused below. It is sent as -1 and without `is_last`, so that it changes no lease.
             ttl_micros: ttl.as_ref().map_or(-1, |ttl| micros(*ttl)),
             is_last: renew.last && ttl.is_ok(),
             token: stored(renew.grant.fencing_token),
@@ -330,7 +330,7 @@ impl Table {
         let claim = &grant.claim;
         if claim.mode.is_exclusive() {
             let answer = self.send_release(&claim.key, &id(claim), grant.fencing_token).await;
-            // The queue orders the waiters, so a client that yields the lock only has to let the first one go ahead.
+            // Report at most one waiter. The queue orders them, so a client steps back only for the first one.
             grant.report_waiters(answer.as_ref().is_ok_and(has_woken).into(), 1);
             let released = answer.and_then(|answer| self.read_release(&answer));
             return released.map_err(|failure| explain(failure, NAME, "release").with_key(&claim.key));

@@ -3,7 +3,7 @@ use lock_core::Result;
 use super::value::literal;
 use crate::error::invalid;
 
-/// The longest prefix with which all our names fit into PostgreSQL's limit of 63 bytes.
+/// The longest prefix that is allowed. With it, all our names still fit into PostgreSQL's limit of 63 bytes.
 const MAX_PREFIX: usize = 32;
 
 /// The names of our tables, functions and channel: a prefix, in a schema.

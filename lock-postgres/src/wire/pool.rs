@@ -61,8 +61,8 @@ struct State {
 struct Open {
     connection: Client,
     since: Moment,
-    /// The value of `State::logins` when the connection first became suspect. It is discarded after the next successful
-    /// login, which may have found another primary.
+    /// The value of `State::logins` when the connection first became suspect. The connection is closed after the next
+    /// successful login, which may have found another primary.
     suspect_since: Option<u64>,
 }
 
