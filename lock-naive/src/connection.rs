@@ -144,7 +144,7 @@ impl Connection {
         Ok(found)
     }
 
-    /// The locks of this strategy whose keys exist and begin with `prefix`.
+    /// The locks of this strategy whose keys exist, and whose names begin with `prefix`.
     pub(crate) async fn list(&self, prefix: &str) -> Result<Vec<LockKey>> {
         let pattern = self.keys().pattern(prefix);
         // SCAN may return a key more than once.

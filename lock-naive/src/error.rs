@@ -95,8 +95,8 @@ pub(crate) fn lost(key: &LockKey, strategy: &str) -> Error {
 
 /// The kind of an error, whether the request may have been applied, what went wrong, and what to do.
 fn classify(error: &RedisError, server: &str) -> (ErrorKind, Effect, String, &'static str) {
-    // Since version 1.8.4 of the redis crate, a refused AUTH has a code as well. A server that is full or protected
-    // refuses AUTH whatever the password is.
+    // Since version 1.8.4 of the redis crate, a refused AUTH has a code as well. That code decides only if the server
+    // is unavailable or protected, because such a server refuses AUTH whatever the password is.
     if let Some(code) = error.code()
         && let (kind, advice) = refused(code, error.detail().unwrap_or_default())
         && (error.kind() != Kind::AuthenticationFailed || kind == ErrorKind::Unavailable || code == "DENIED")

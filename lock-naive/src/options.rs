@@ -74,8 +74,8 @@ impl NaiveOptions {
     ///
     /// # Errors
     ///
-    /// A constructor fails at once if the login is refused, or with `InvalidInput` if it has certificates. Later a
-    /// refused login is `Unavailable`, because newer secrets may follow.
+    /// A constructor fails at once if the login is refused. It fails with `InvalidInput` if the secrets contain
+    /// certificates. Later a refused login is `Unavailable`, because newer secrets may follow.
     #[must_use]
     pub fn with_secrets(mut self, secrets: Secrets) -> Self {
         self.secrets = Some(secrets);
