@@ -34,7 +34,8 @@ pub(crate) enum Failure {
     UnexpectedAnswer(&'static str),
     /// The answer came from another cluster, so ours has not seen the request.
     OtherCluster { found: u64, expected: u64 },
-    /// A refusal by a server that does not let us read its cluster id. It may belong to a cluster with other users.
+    /// A refusal that counts as an outage. Either the server does not let us read its cluster id, and so may belong to
+    /// a cluster with other users, or a later login may succeed.
     Unidentified(Box<Self>),
     /// What is wrong with the secrets of the options, and what to do.
     Secrets(&'static str, &'static str),

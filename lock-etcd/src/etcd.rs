@@ -17,7 +17,7 @@ use crate::options::Timeouts;
 use crate::recipe::{ClaimKeys, GrantState, Position, QueueEntry, Releases, WaitOutcome, delete, grant, renewal};
 use crate::{EtcdOptions, listing};
 
-/// How often a claim tries to enter the queue, if its lease has ended or its key is in use.
+/// How many times a claim tries to enter the queue, if its lease has ended or its key is in use.
 const ENTER_ATTEMPTS: u32 = 3;
 
 /// Keeps each lock as a queue of keys in etcd. Each key has a lease, and the create revisions give the order.
@@ -41,7 +41,8 @@ const ENTER_ATTEMPTS: u32 = 3;
 /// so they share the lock if they call it `<prefix><name>`, with the name [as it is written](crate::Names). A user
 /// needs readwrite on the prefix.
 ///
-/// A reader also holds the lock if no older key is a writer's. So does a permit, if fewer keys than its size are older.
+/// A reader holds the lock as soon as no older key is a writer's. For a permit, the number of older keys must also be
+/// below the size of its semaphore.
 ///
 /// # Leases
 ///
@@ -124,7 +125,7 @@ impl Etcd {
             return Err(invalid("connect", "there is no endpoint; give at least one, such as http://127.0.0.1:2379"));
         }
         let endpoints = endpoints::parse_all(urls)?;
-        // We refresh the auth token ourselves, because the library's login would have only the request timeout.
+        // We refresh the auth token ourselves, because the library's login would be cancelled at the request timeout.
         let client = options.client_with_connect_timeout().with_require_leader(true).with_auto_token_refresh(false);
         let secrets = options.secrets.clone();
         Self::new(options, |cluster, timeouts| Endpoints::open(endpoints, &client, secrets.as_ref(), cluster, timeouts))
@@ -136,8 +137,8 @@ impl Etcd {
     /// ends with the runtime on which the client was created.
     ///
     /// Enable the client's keep-alive pings, because this backend cannot replace a silent connection of that client.
-    /// Leave `with_auto_token_refresh` off: this backend has the connect timeout to replace an expired token, but the
-    /// library would have only the request timeout.
+    /// Leave `with_auto_token_refresh` off, because the library's login would be cancelled at the request timeout. This
+    /// backend replaces an expired token itself, and its login may take as long as the connect timeout.
     ///
     /// # Errors
     ///

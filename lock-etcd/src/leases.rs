@@ -35,7 +35,7 @@ pub(crate) struct Leases {
 struct LeaseTable {
     /// The session for new claims, by ttl in seconds.
     sessions: HashMap<i64, Arc<Lease>>,
-    /// Sessions that no new claim uses, because the backend was closed or they were not kept alive in time. Each is
+    /// Sessions that no new claim uses, because the backend was closed or a newer session has replaced them. Each is
     /// revoked after its last use.
     retired: Vec<Arc<Lease>>,
     /// All leases that may still be in use.

@@ -10,7 +10,7 @@
 //!
 //! We add three things. Steps 3 to 5 compare the key's create revision, because a client uses the same key again. A
 //! keep-alive counts only together with a later transaction in the same raft term ([`Lease::prove`]). And step 1 checks
-//! a tombstone, so that a late request of an abandoned claim has no effect. Otherwise such a request could put its key
+//! for a *tombstone*, a key that marks a claim as abandoned. Otherwise a late request of that claim could put its key
 //! after the undo, and that key would block the lock for as long as the session lives.
 //!
 //! Readers and permits differ in steps 1 to 3; see [`modes`].

@@ -18,7 +18,8 @@ pub(super) async fn connect(url: &str, options: ConnectOptions, tls: Option<Adju
     if url.starts_with("https://") && !lock_core::tls::install_provider() {
         return Err(ClientError::InvalidArgs(lock_core::tls::NO_PROVIDER.to_owned()));
     }
-    // Otherwise the library chooses the TLS implementation, because our own channel would always use rustls.
+    // Our own channel would always use rustls. So for TLS without our verifier, use the library's channel, which lets
+    // the library choose the TLS implementation.
     if url.starts_with("http://") || tls.is_some() {
         let adjust = tls.unwrap_or_else(|| Box::new(|endpoint| endpoint.executor(Yielding)));
         Client::connect_with_balanced_channel([url], Some(options), ChannelBuilder(adjust)).await

@@ -29,7 +29,7 @@ use tokio::time::Instant;
 
 use super::connection::{Answer, Connection};
 
-/// How often a read and a keep-alive are sent until both reach the same member. A proxy may balance each request.
+/// The most tries to get a read and a keep-alive to the same member. A proxy may send each request to another member.
 const MAX_READS: usize = 16;
 
 /// A keep-alive that was answered.

@@ -158,7 +158,7 @@ impl Stream {
         Arc::new(Self { table, task })
     }
 
-    /// Returns whether the stream works.
+    /// Ends the stream if its task has ended or a request is unanswered after `limit`. Returns whether it still works.
     fn end_unless_working(&self, limit: Duration) -> bool {
         let mut table = lock(&self.table);
         let is_late = table.unanswered.front().is_some_and(|sent| sent.saturating_add(limit).remaining().is_zero());

@@ -72,7 +72,8 @@ impl<'a> SharedEntry<'a> {
         let older_keys = self.older_keys(&answer, count)?;
         match Refusal::read(&answer, self.entry.claim.id)? {
             Refusal::KeyInUse | Refusal::NoKey if !older_keys.admits(self.entry.claim.mode) => Ok(Position::NotQueued),
-            // If another claim is faster, the caller deletes our key again.
+            // There is room, so enter the queue. If another claim gets in first and we must wait, the caller deletes
+            // our key.
             Refusal::NoKey => self.enter().await,
             _ => self.entry.after_refusal(&answer).await,
         }
