@@ -109,7 +109,7 @@ pub(crate) async fn force_release(
 
 /// Whether a node is persistent, and so is other data whose name looks like a contender's, such as `block-0000000001`.
 async fn is_data(session: &Session, options: &ZooKeeperOptions, node: &str) -> Result<bool, Failure> {
-    // Other data does not have such a name by accident, so skip the request.
+    // Other data does not get kazoo's `__lock__` or Curator's `_c_` in its name by accident, so skip the request.
     if options.naming == Naming::Kazoo || path::split(node).1.starts_with("_c_") {
         return Ok(false);
     }

@@ -35,7 +35,8 @@ pub struct ZooKeeperOptions {
     /// The longest that one request may take before it fails as `Unavailable`, including the wait for a lost
     /// connection; 2 s unless set. Keep it well below a sixth of the session's timeout.
     ///
-    /// Unless it is set, it [grows](lock_core::backend::RequestLimit) while the store is slow.
+    /// Unless it is set, it [grows](lock_core::backend::RequestLimit) while the store is slow, and a renewal waits at
+    /// least 4 s for its reply.
     pub request_limit: Duration,
     is_request_timeout_set: bool,
     /// The longest that the creation of a session may take; 10 s unless set. After half of this time, each server is
@@ -54,12 +55,12 @@ pub struct ZooKeeperOptions {
     /// read-only nor detached, because the locks of a detached session would outlive
     /// [`close`](lock_core::backend::Backend::close).
     ///
-    /// Set its connection timeout to about a tenth of the session timeout; it is 4 s unless set. No reply may take
-    /// longer. The client library's default is two fifths, so a lease could end before the client leaves a silent
-    /// server.
+    /// Set its connection timeout to about a tenth of the session timeout; it is 4 s in the default connector. No reply
+    /// may take longer than that. A connector of your own starts with the client library's default of two fifths, so a
+    /// lease could end before the client leaves a silent server.
     ///
     /// The longest lease is half of the session timeout. The servers' tick must be at most half of the session timeout
-    /// too. Servers grant no shorter session, unless they are configured to.
+    /// too. By default, servers grant no session that is shorter than two ticks.
     pub connector: Connector,
     /// A login that the program can replace while it runs; see [`with_secrets`](Self::with_secrets).
     pub secrets: Option<Secrets>,

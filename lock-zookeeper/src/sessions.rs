@@ -53,7 +53,7 @@ pub(crate) struct Sessions {
 
 #[derive(Default)]
 struct OpenSessions {
-    /// All but the last end after their last use.
+    /// Oldest first. Each session except the newest is retired: it ends after its last use.
     sessions: Vec<Arc<Session>>,
     /// Whether the backend was closed, and no lock was claimed since.
     closed: bool,

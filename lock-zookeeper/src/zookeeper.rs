@@ -107,8 +107,8 @@ impl ZooKeeper {
     /// Connects to the servers of a connect string with `options`, and creates a session.
     ///
     /// More than half of the servers must belong to the ensemble of that session, or all that answer must belong to it.
-    /// After the first answer, the others have one request timeout. For this check, the client creates one ephemeral
-    /// node and deletes it again.
+    /// After the first answer, the others have one request timeout, but at most a quarter of the connect timeout. For
+    /// this check, the client creates one ephemeral node and deletes it again.
     ///
     /// # Errors
     ///

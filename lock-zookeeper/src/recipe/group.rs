@@ -26,7 +26,7 @@ pub(super) fn holders(modes: impl Iterator<Item = Mode>) -> usize {
     modes.take_while(is_admitted).count()
 }
 
-/// What the last of these claims waits for; none if it holds the lock. `path_of` returns the node with an index.
+/// What the last of these claims waits for; none if it holds the lock. `path_of` maps an index to its node's path.
 pub(super) fn obstacle(modes: &[Mode], path_of: impl Fn(usize) -> String) -> Option<Obstacle> {
     if holders(modes.iter().copied()) == modes.len() {
         return None;

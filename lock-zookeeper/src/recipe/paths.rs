@@ -71,7 +71,7 @@ struct CreatedPath {
     path: String,
     /// A path with another czxid is not ours, and may be persistent.
     czxid: i64,
-    /// How often the children had changed at the last check.
+    /// The path's `cversion` at the last check: how many times a child had been created or deleted.
     changes: i32,
 }
 

@@ -26,7 +26,7 @@ pub(crate) enum Obstacle {
 }
 
 impl Queue {
-    /// Reads the queue through the leader; none if the lock has no path.
+    /// Reads the queue after a `sync` with the leader; none if the lock has no path.
     pub(crate) async fn read(call: &Call<'_>, path: &str, naming: Naming) -> Result<Option<Self>, Failure> {
         call.children(path).await?.map(|children| Self::new(children, naming)).transpose()
     }

@@ -11,8 +11,8 @@ use lock_core::backend::ClaimId;
 use super::{Queue, QueueEntry, delete};
 use crate::error::Failure;
 
-/// How long a claim of another session than the current one is remembered after its request. The driver stops retrying
-/// the abandon long before that.
+/// How long a claim is remembered after its request, unless it belongs to the current session. Forgetting a claim is
+/// safe: an abandon still deletes its nodes, but reports `MayStillLand`.
 const RETENTION: Duration = Duration::from_secs(60 * 60);
 
 /// The claims whose node may exist although its create was not answered, and the session that requested it.

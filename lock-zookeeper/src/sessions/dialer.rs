@@ -28,7 +28,7 @@ use crate::ZooKeeperOptions;
 use crate::error::Failure;
 use crate::servers::{Server, Servers};
 
-/// A login that takes this long is slow, however long the connect timeout is.
+/// A login counts as slow after this time, or after a twentieth of the connect timeout if that is shorter.
 const SLOW_LOGIN: Duration = Duration::from_secs(1);
 
 /// The longest delay of the fallback login. That login must finish before the usual one fails at the session timeout.

@@ -19,7 +19,7 @@ use std::time::Duration;
 use lock_core::Moment;
 use lock_core::backend::drift;
 
-/// Answers that are closer together than this fraction of the timeout count as one, to limit their number.
+/// Answers that are less than `timeout / RESOLUTION` apart count as one, to limit their number.
 const RESOLUTION: u32 = 64;
 
 /// How many answers are kept: enough to cover twice the session timeout.

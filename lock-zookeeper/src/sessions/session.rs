@@ -213,7 +213,7 @@ impl Session {
         self.faults().is_some_and(|(first, last)| last.saturating_duration_since(first) >= self.request_timeout)
     }
 
-    /// Fires when the server has ended the session.
+    /// Fires when the server has ended the session, or a vote has found that its server has left the ensemble.
     pub(crate) const fn loss(&self) -> &LossSignal {
         &self.loss
     }
@@ -385,7 +385,7 @@ impl Session {
         (self.timeout / 8).min(if self.has_adaptive_timeout { BEFORE_SLOW_REPLY } else { PROOF_INTERVAL })
     }
 
-    /// The longest that a request may take now.
+    /// The request timeout, which may have grown. A renewal or a heartbeat may wait longer; see `long_call`.
     fn current_request_timeout(&self) -> Duration {
         self.dialer.request_timeout.grown().unwrap_or(self.request_timeout)
     }

@@ -38,7 +38,8 @@ impl Tls {
         Ok(Arc::new(tls))
     }
 
-    /// An error of the kind `InvalidData` means that one side does not accept the other.
+    /// An error of the kind `InvalidData` means that rustls has failed, for example at a certificate, or that our
+    /// certificates or the host name cannot be used.
     pub(super) async fn connect(&self, server: &Server) -> io::Result<TlsStream<TcpStream>> {
         let invalid = |fault: String| io::Error::new(io::ErrorKind::InvalidData, fault);
         let config = self.config(&self.secrets.reload().await).map_err(invalid)?;
