@@ -5,8 +5,8 @@ use lock_core::{Advice, Error, Remedy};
 use crate::input;
 use crate::store::url::Url;
 
-/// Advice about the server's certificate, for each fragment of an error of rustls. The client libraries pass on only
-/// the text of such an error.
+/// Pairs of words in a rustls error and advice about the server's certificate. The words are matched because the client
+/// libraries pass on only the text of such an error.
 const SERVER_CERTIFICATE: &[(&str, &str)] = &[
     ("UnknownIssuer", "its CA is unknown, so name the CA certificate in ?sslrootcert=FILE or in SSL_CERT_FILE"),
     ("BadSignature", "another CA with the same name has signed it, so correct ?sslrootcert=FILE"),

@@ -5,8 +5,8 @@
 //! may hold the lock under exactly that name. [`warn_of_extras`] points them out instead.
 //!
 //! - A URL, its hosts, a duration and the name of a file are cleaned. The case of schemes and units is ignored.
-//! - A key, a prefix on Redis or etcd, a chroot, and a database or schema of PostgreSQL are part of a lock's name. Only
-//!   a final line end is removed from them, and not from a schema.
+//! - A key, a prefix on Redis or etcd, a chroot, and a database or schema of PostgreSQL are part of a lock's name. They
+//!   lose only a final line end. A schema keeps even that, and a database usually loses trailing spaces too.
 //! - A password is tried as written. If the store rejects it, `hasp` tries it again cleaned, with a warning.
 //!   ZooKeeper accepts any password, so there `hasp` only warns.
 //! - A password that changes in its file is cleaned if the first password needed that. Otherwise `hasp` warns.

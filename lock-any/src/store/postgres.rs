@@ -164,7 +164,7 @@ fn clean_variables(url: &mut Url) {
     }
 }
 
-/// Removes a line end from the user.
+/// Takes the user from the URL or else from `PGUSER`, and removes a final line end.
 fn read_user(url: &mut Url) -> std::result::Result<(), String> {
     let user = if url.user.is_empty() { env::var("PGUSER").unwrap_or_default() } else { url.user.clone() };
     input::without_line_end(&user).clone_into(&mut url.user);
@@ -174,7 +174,7 @@ fn read_user(url: &mut Url) -> std::result::Result<(), String> {
     Ok(())
 }
 
-/// Whether the server knows no such table (42P01) or, through a pooler, no such function (42883).
+/// Whether a table (42P01) or a function (42883) is missing. Groups and requests through a pooler need functions.
 fn lacks_tables(error: &Error) -> bool {
     has_code(error, &["42P01", "42883"])
 }

@@ -53,7 +53,7 @@ pub struct Url {
     pub password_file: Option<PasswordFile>,
     /// The secrets that the program has passed. The parts that they set override those in the URL.
     pub secrets: Option<Secrets>,
-    /// Host and port of each server; none for a socket of Redis and for a directory.
+    /// Host and port of each server. Empty for a Redis socket, `local`, `kubernetes` and `memory`.
     pub hosts: Vec<String>,
     /// With the slash at its beginning, if there is a path. It is not decoded. For Kubernetes, the namespace.
     pub path: String,
@@ -326,7 +326,8 @@ impl Url {
         url.without_password()
     }
 
-    /// The URL for a process with the same options. It has the password, unless that process can read its file.
+    /// The URL for a child process with the same options. It has the password, unless the child can read that from
+    /// the password file.
     pub fn for_child(&self) -> String {
         let mut url = self.clone();
         if url.password_file.is_some() {

@@ -70,7 +70,7 @@ impl ZooKeeper {
 
     /// Asks for a session of twice `ttl`, because a lease is at most half of its session.
     ///
-    /// The session timeout is at least 10 s. A longer connect timeout raises this minimum, up to 30 s.
+    /// The session timeout is at least 10 s. A connect timeout above 5 s raises this minimum, up to 30 s.
     pub(super) fn fit_session(&mut self, ttl: Duration) {
         /// The protocol counts milliseconds in 31 bits.
         const LONGEST: Duration = Duration::from_secs(24 * 24 * 60 * 60);
