@@ -191,7 +191,7 @@ impl AcquireOptions {
     }
 
     async fn not_obtained(&self, backend: &Arc<dyn Backend>, key: &LockKey, count: usize, report: &Report) -> Failure {
-        // An unknown holder is not worth another error.
+        // If the inspection fails, the message just does not name the holder.
         let found = backend.inspect(key).await.ok();
         let has_changed_hands = found.as_ref().is_some_and(|found| report.has_changed_hands(key, found));
         let holder = found.filter(|found| found.held).map(|found| holder::name(&found));

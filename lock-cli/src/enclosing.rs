@@ -5,8 +5,8 @@ use std::env;
 use lock_core::backend::{Backend, Predecessors};
 use lock_core::{Lock, LockGuard};
 
-/// Has a line for each of these locks: the key, the fencing token and the label, with tabs between them. Only labels
-/// and tokens tell whether two URLs lead to the same store.
+/// Has a line for each of these locks: the key, the fencing token and the label, with tabs between them. Different URLs
+/// can lead to the same store, so a lock is recognised by its label or token instead.
 const ENCLOSING: &str = "HASP_ENCLOSING";
 
 /// Linux starts no program with a variable of more than 128 KiB. Locks beyond this length are left out.

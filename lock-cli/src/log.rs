@@ -55,7 +55,7 @@ pub(crate) fn start(options: &LogOptions) -> WorkerGuard {
     let core = if options.verbose { level } else { Level::ERROR };
     let targets = Targets::new()
         .with_targets([("hasp", level), ("lock_", level), ("lock_core", core)])
-        // It warns of each connection whose certificate the kubeconfig does not want checked.
+        // It warns at each connection if the kubeconfig turns off the check of the server's certificate.
         .with_target("kube_client", LevelFilter::OFF)
         // It warns of each attempt to reconnect, and an election takes several.
         .with_target("zookeeper_client", if options.verbose { Level::WARN } else { Level::ERROR })

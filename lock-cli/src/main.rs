@@ -2,8 +2,8 @@
 //!
 //! ## Where to start
 //!
-//! `hasp run` is in `run.rs`, and `check` and `release` are in `grant.rs`. Each other command has its own file.
-//! `store.rs` reads the URL of the store and connects to it. `failure.rs` has the exit codes.
+//! `hasp run` is in `run.rs`, and `check` and `release` are in `grant.rs`. `man` is in `completions.rs`, and each
+//! other command has its own file. `store.rs` reads the store's URL and connects. `failure.rs` has the exit codes.
 
 #![cfg_attr(
     not(all(feature = "etcd", feature = "local", feature = "postgres", feature = "redis", feature = "zookeeper")),

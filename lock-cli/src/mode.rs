@@ -18,7 +18,7 @@ pub(crate) struct ModeOptions {
 }
 
 impl ModeOptions {
-    /// Returns the mode. Fails with the remedy if the store lacks it.
+    /// Returns the mode. If the store does not support the mode, the error says what to do instead.
     pub(crate) fn on(&self, backend: &dyn Backend) -> Result<Mode, Failure> {
         let mode = if self.shared { Mode::Shared } else { self.permits.unwrap_or_default() };
         if mode.is_exclusive() || backend.supports(mode) {

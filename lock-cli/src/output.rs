@@ -6,7 +6,7 @@ use crate::failure::Failure;
 
 /// The result could not be written. `EX_IOERR` of sysexits.h.
 const IO_ERROR: u8 = 74;
-/// The reader has ended, such as `head`: the exit code of a program that SIGPIPE has ended.
+/// The program that reads the output, such as `head`, has ended. A shell reports SIGPIPE with the same code.
 const NO_READER: u8 = 141;
 
 /// Writes and flushes `text`, so that a script can read it while `hasp` is still running.

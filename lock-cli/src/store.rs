@@ -42,7 +42,8 @@ pub(crate) struct Store {
 }
 
 impl Store {
-    /// The variables that the command of `hasp run` does not get. Two of them may contain a secret.
+    /// The variables that the command of `hasp run` does not inherit. Two of them may contain a secret.
+    /// The command gets a new `HASP_STORE` without the password.
     pub(crate) const PRIVATE: &[&str] = &[STORE, PASSWORD, SOURCES];
 
     fn new(urls: Vec<Url>, is_redlock: bool, mut limits: Limits, sources: Sources) -> Result<Self, Failure> {
@@ -65,7 +66,7 @@ impl Store {
         Ok(store)
     }
 
-    /// Connects, and checks what the store allows.
+    /// Connects, or explains why that has failed.
     ///
     /// A password may really end with a space. So the login is cleaned only after the store has refused it as written.
     pub(crate) async fn connect(&mut self) -> Result<Arc<dyn Backend>, Failure> {

@@ -9,16 +9,17 @@ use tokio::time::{Instant, sleep};
 
 use crate::failure::for_users;
 
-/// Longer than a switchover or a failover. Waiters give up then, so that they do not pile up while a store is broken.
+/// A waiter gives up after an outage of this length, so that waiters do not pile up. A switchover or failover is
+/// shorter.
 pub(super) const LONGEST_OUTAGE: Duration = Duration::from_secs(180);
 
-/// How long one acquisition lasts during an outage. It is enough for a slow store.
+/// The timeout of each acquisition during an outage. It is long enough for a slow store.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The pause after an error that the library does not retry.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Calls `acquire`, and repeats it during an outage, for about [`LONGEST_OUTAGE`]. Its argument is the timeout.
+/// Calls `acquire`, and repeats it during an outage, for about [`LONGEST_OUTAGE`]. `acquire` takes a timeout.
 ///
 /// The option `unavailable_after` is not used, because it would also delay releases and the records of runs.
 pub(super) async fn retry<T>(acquire: impl AsyncFn(Option<Duration>) -> Result<T>) -> Result<T> {

@@ -24,8 +24,8 @@ const MAX_CONNECTED: u64 = 8;
 /// How many waiters without `--wait` keep their places in a queue. Several jobs may hang at once, and for days.
 const MAX_QUEUED: u64 = 2;
 
-/// Between two polls, a waiter pauses for at most the time that it has waited, divided by this number. So even many old
-/// waiters cause few logins.
+/// The pause between two polls is the time waited so far, divided by this number, within the bounds below. So even many
+/// old waiters cause few logins.
 const PAUSE_DIVISOR: u32 = 20;
 const SHORTEST_PAUSE: Duration = Duration::from_secs(2);
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
@@ -114,7 +114,7 @@ impl PollPolicy {
 
     fn time_for_polls(&self) -> Duration {
         match self.keep {
-            // A slow login could miss such a short record.
+            // Such a short record could be written and expire while a poll waits for a slow login.
             Some(keep) if keep < LONG_IDLE => Duration::ZERO,
             _ => self.end.map_or(Duration::MAX, |end| end.remaining().saturating_sub(RECONNECT_MARGIN)),
         }

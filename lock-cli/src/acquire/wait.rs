@@ -62,7 +62,7 @@ impl<'a> Wait<'a> {
     ) -> Self {
         let schedule = if let Waiter::Scheduled(schedule) = who { Some(schedule) } else { None };
         let latest_start = schedule.and_then(|schedule| schedule.latest_start);
-        // Readers and permits are served in order.
+        // Readers and permits are served in order, so they stay connected to keep their places.
         let may_poll = client.may_disconnect() && locks[0].1.is_exclusive() && !matches!(who, Waiter::Standby);
         let (wake_up, keep) = (client.locks.backend().guarantees().wake_up, schedule.map(|schedule| schedule.keep));
         let policy = may_poll.then(|| PollPolicy::new(wake_up, keep, max_wait).until(latest_start));

@@ -73,7 +73,7 @@ async fn check_cluster(members: &[Member], named: usize, answered: usize, option
     versions.dedup();
     findings.extend(versions.iter().map(|found| version(found, voters.as_ref().ok().copied(), named)));
     findings.extend(leader(leaderless.iter().map(|member| member.host.clone()).collect(), led.len()));
-    // Fewer members have no majority without their leader.
+    // With fewer than three voters there is no failover, because no majority is left without the leader.
     findings.extend(voters.is_ok_and(|voters| voters >= 3).then_some(failover));
     findings.extend(alarms.into_iter().chain(quota).chain([compaction]));
     let meaning = "every write is on the disks of a majority, unless --unsafe-no-fsync is set, which no client can see";

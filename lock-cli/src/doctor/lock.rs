@@ -13,11 +13,11 @@ use crate::holder;
 
 /// How long to wait for the test lock. Nobody else wants it.
 const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the test lock stays if this process is killed.
+/// The shortest ttl of the test lock. It is short, so that the lock soon expires if this process is killed.
 const TTL: Duration = Duration::from_secs(5);
 /// How many requests are measured. Their median does not depend on the first one, which may open a connection.
 const SAMPLES: usize = 15;
-/// A slower store deserves a longer lease.
+/// A round trip of this length or more gets a note, because a slow store needs a longer lease.
 const SLOW: Duration = Duration::from_millis(100);
 /// How long a listing may take. A missing permission is reported sooner.
 const LIST_TIMEOUT: Duration = Duration::from_secs(1);

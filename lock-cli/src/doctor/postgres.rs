@@ -64,7 +64,7 @@ const UPKEEP: &str = "SELECT
 pub(super) async fn check(store: &Postgres) -> Vec<Finding> {
     let options = &store.options;
     let limit = options.connect_limit;
-    // The backend has logged the warnings about the URL.
+    // Like the backend's connection, this one logs no warnings.
     let connected = Session::connect(&store.url(), options).with_subscriber(NoSubscriber::new()).await;
     let (settings, upkeep) = match connected.map_err(|error| for_users(&error)) {
         Ok(mut connection) => {

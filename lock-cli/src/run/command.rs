@@ -60,7 +60,7 @@ impl StartedCommand {
     }
 
     /// Sends SIGTERM to each process that has not received `sent`, or ignores it. The others get none, because many
-    /// programs take a second signal as the order to skip their clean-up.
+    /// programs take a second signal as the order to skip their clean-up. With `--single-child`, no process gets one.
     pub(super) fn terminate_unreached(self, sent: Signal) {
         for pid in descendants::all() {
             if !self.forwards_signals && (getpgid(Some(pid)) != Ok(self.group) || is_ignored_by(pid, sent)) {
@@ -98,7 +98,7 @@ pub(super) fn execute(options: &ExecuteOptions) -> Result<u8, Failure> {
     let failed = |error| Failure::of_system("cannot prepare the command", &error);
     set_pdeathsig(Signal::SIGKILL).map_err(|error| failed(error.into()))?;
     if getppid() != Pid::from_raw(options.supervisor) {
-        // The supervisor has ended in the meantime, and the lock with it.
+        // The supervisor has ended in the meantime, so no process renews the lock.
         return Ok(exit_code(Signal::SIGKILL));
     }
     // The observer has to join the group first.

@@ -2,7 +2,7 @@
 //! signals on to it, stops when the command stops, and ends with the command's exit code.
 //!
 //! It passes signals on through a pipe. A real signal would get lost if the supervisor had just got the same one from
-//! somebody else, such as a service manager that signals every process of a service. And the pipe closes when this
+//! another sender, such as a service manager that signals every process of a service. And the pipe closes when this
 //! process ends, in whatever way.
 
 use std::env;

@@ -185,7 +185,7 @@ impl Record {
         if self.once(locks)?.is_recorded().await? { Err(self.skipped()) } else { Ok(()) }
     }
 
-    /// Ends a run whose lock was `busy`. That is an ordinary skip only if another machine has this run.
+    /// Gives up on a `busy` lock. The run counts as missed, unless another machine is doing it or has recorded it.
     async fn give_up(&self, locks: &Locks, keys: &[LockKey], busy: &Failure) -> Failure {
         // A holder writes the record before it releases the lock. So reading the holder first, and then the record,
         // cannot miss both.

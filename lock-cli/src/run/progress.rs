@@ -50,7 +50,7 @@ impl Progress {
         self.exit.is_some() && self.observer_ended
     }
 
-    /// The signal that has stopped the command. `None` if it has ended by itself.
+    /// The signal that has ended or interrupted the command. `None` if the command has ended by itself.
     pub(super) const fn stopped_by(&self) -> Option<Signal> {
         match self.exit {
             _ if self.launcher_died => Some(Signal::SIGKILL),

@@ -17,7 +17,7 @@ const GRACE_AFTER_LOSS: Duration = Duration::from_secs(1);
 
 /// How much time the command gets to end.
 pub(super) struct StopTimes {
-    /// From SIGTERM to SIGKILL.
+    /// From SIGTERM to the deadline. It includes `margin`.
     pub(super) grace: Duration,
     /// From SIGKILL to the deadline.
     margin: Duration,

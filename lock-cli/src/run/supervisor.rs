@@ -298,7 +298,7 @@ impl Supervisor {
         if is_lost || self.progress.launcher_died { Outcome::Lost } else { Outcome::Ended(exit) }
     }
 
-    /// Waits for the end of the command. If a signal has stopped it, the work includes all its processes: a shell ends
+    /// Waits for the end of the command. If a signal has ended it, this waits for all its processes: a shell ends
     /// at once, while the program that it has started still cleans up.
     async fn work_ended(&mut self, command: StartedCommand) {
         self.until(command, |now| now.has_ended() || now.launcher_died).await;
@@ -365,7 +365,7 @@ impl Supervisor {
         }
     }
 
-    /// Passes signals on to the command, and stops of the command on to the launcher.
+    /// Passes signals on to the command. If the command is suspended, this may suspend the launcher too.
     fn pass_on(&mut self, event: Event, command: StartedCommand) {
         match event {
             Event::Signal(signal @ (Signal::SIGCONT | CANNOT_SUSPEND)) => {

@@ -27,7 +27,7 @@ impl Terminal {
         tcgetpgrp(&self.device) == Ok(group)
     }
 
-    /// Gives the terminal to the command if the job has it. Returns whether the command has it now.
+    /// Gives the terminal to the command if the job has it. Returns whether the terminal was handed over.
     pub(super) fn lend_to(&self, command: Pid) -> bool {
         self.belongs_to(self.job) && tcsetpgrp(&self.device, command).is_ok()
     }
@@ -37,9 +37,10 @@ impl Terminal {
         self.belongs_to(command) && tcsetpgrp(&self.device, self.job).is_ok()
     }
 
-    /// Restores the settings that a killed command may have left behind, such as raw mode.
+    /// Restores the original settings, because a killed command may have left the terminal in raw mode.
     pub(super) fn restore_modes(&self) {
-        // At once: the output of a paused terminal would never end. A terminal that is gone needs no settings.
+        // `TCSANOW` does not wait for pending output, which a paused terminal never takes. An error is ignored, because
+        // a terminal that is gone needs no settings.
         let _ = tcsetattr(&self.device, SetArg::TCSANOW, &self.modes);
     }
 }

@@ -11,7 +11,7 @@ pub(super) const STORE: &str = "HASP_STORE";
 pub(super) const PASSWORD: &str = "HASP_PASSWORD";
 /// The variable that may name a file with the password.
 pub(super) const PASSWORD_FILE: &str = "HASP_PASSWORD_FILE";
-/// Passes the original sources to another process of `hasp`, which gets both the URL and the password in [`STORE`].
+/// Passes the original sources to another process of `hasp`, which may get both URL and password in [`STORE`].
 pub(super) const SOURCES: &str = "HASP_SOURCES";
 
 /// Each is the name of an option or a variable.
@@ -22,7 +22,7 @@ pub(super) struct Sources {
 }
 
 impl Sources {
-    /// The sources if the password is in this URL.
+    /// Finds where `url` came from, and assumes that the password is in it. Sources in `HASP_SOURCES` take precedence.
     pub(super) fn of(url: &str) -> Self {
         match env::var(SOURCES).unwrap_or_default().split_once(' ') {
             Some((url, password)) => Self { url: url.to_owned(), password: password.to_owned() },

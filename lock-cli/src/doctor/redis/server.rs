@@ -288,7 +288,7 @@ impl Info {
     }
 }
 
-/// A check that could not run. The guarantees then name what it would have ruled out.
+/// A check that could not run. The report's guarantees then list the risk that the check might have ruled out.
 fn unchecked(check: &'static str, why: impl Display) -> Finding {
     let finding = Finding::unchecked(check, why);
     match check {
