@@ -584,8 +584,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Identifies the server, independently of its address. The identity is read again after each reconnect. A manager
-    /// and a pool do not report a reconnect, so over these it is read again after a second.
+    /// Identifies the server, independently of its address. The identity is read again after each reconnect. A manager,
+    /// a pool and a cluster do not report a reconnect, so over these it is read again after a second.
     ///
     /// # Errors
     ///

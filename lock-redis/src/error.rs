@@ -236,7 +236,7 @@ impl From<RedisError> for Failure {
     }
 }
 
-/// Whether the connection has ended inside a reply. Only the parser's text tells this from a reply that is not RESP.
+/// Whether the connection has ended inside a reply. Only the parser's text distinguishes this from invalid RESP.
 pub(crate) fn is_truncated(error: &RedisError) -> bool {
     error.kind() == redis::ErrorKind::Parse && error.to_string().contains("\nUnexpected end of input")
 }

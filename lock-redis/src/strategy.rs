@@ -3,6 +3,9 @@
 //!
 //! The client prepends to each script the files with the functions that it calls: `mint.lua`, `fence.lua`,
 //! `replica.lua` and `force.lua`. To name a refused key in an error, it reads the script's line `… = unpack(KEYS)`.
+//!
+//! The *fence* of a lock is the key that has its last fencing token. A *full server* has reached `maxmemory`. It
+//! refuses a script whose first write needs memory, but accepts all writes of a script once the first has succeeded.
 
 mod answer;
 pub(crate) mod entry;

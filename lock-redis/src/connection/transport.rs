@@ -69,7 +69,7 @@ use crate::wire::info;
 use crate::wire::pubsub_command::PubSubCommand;
 use crate::wire::request::{Request, from_replica, typed};
 
-/// How long a known identity is used over a manager or a pool, which do not report when they reconnect.
+/// How long a known identity is used over a manager, a pool or a cluster, which do not report when they reconnect.
 const IDENTITY_LIFETIME: Duration = Duration::from_secs(1);
 
 pub(crate) struct Transport {
@@ -77,7 +77,7 @@ pub(crate) struct Transport {
     /// The connection for subscriptions, if the connection for requests receives no pushes.
     pubsub: Option<PubSub>,
     limit: Duration,
-    /// The last known identity and when it was read, for connections that this crate does not open itself.
+    /// The last known identity and when it was read, over a manager, a pool or a cluster.
     identity: Mutex<Option<(Moment, Arc<Identity>)>>,
     /// The first version that the server has reported.
     version: OnceLock<(u32, u32)>,

@@ -117,7 +117,7 @@ pub(super) fn is_unknown_command(message: &str) -> bool {
 pub(crate) fn server_code(error: &RedisError) -> Option<&str> {
     // Since redis 1.8.4 a refused AUTH has a code too, but it does not answer one of our requests.
     if error.kind() == redis::ErrorKind::AuthenticationFailed {
-        // A server that is full or protected says so to the first command, whatever the password is.
+        // A server at `maxclients` or in protected mode refuses the first command, whatever the password is.
         let (code, detail) = (error.code()?, error.detail().unwrap_or_default());
         return (code == "DENIED" || diagnose_code(code, detail).0 == ErrorKind::Unavailable).then_some(code);
     }

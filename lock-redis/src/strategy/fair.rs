@@ -22,9 +22,9 @@ const NAME: &str = "redis-fair";
 
 /// A lock whose waiters are served in the order of their arrival. A release hands the lock over to the next waiter.
 ///
-/// The lock itself is the same as that of [`Token`]. Its waiters stand in a queue in Redis. The script that releases the
-/// lock reserves it for the first live waiter in the same step, and sends it a message. So a hand-over wakes one process,
-/// and no other client can take the lock in between.
+/// The lock itself is the same as that of [`Token`]. Its waiters stand in a queue in Redis. The script that releases
+/// the lock reserves it for the first live waiter in the same step, and sends it a message. So a hand-over wakes one
+/// process, and no other client can take the lock in between.
 ///
 /// # The queue
 ///
@@ -34,7 +34,7 @@ const NAME: &str = "redis-fair";
 /// | a waiter | delays the others by |
 /// | --- | --- |
 /// | gives up, is cancelled, or its process ends while it is subscribed | nothing: it leaves the queue, or its connection is closed |
-/// | disappears with its machine, is stopped, or is killed while it polls | half a heartbeat, or the rest of another waiter's heartbeat, once |
+/// | disappears with its machine, is stopped, or is killed while it polls | up to one heartbeat, once |
 ///
 /// Each [`Locks`](lock_core::Locks) puts one task at a time into the queue for an exclusive lock.
 ///
@@ -58,8 +58,8 @@ const NAME: &str = "redis-fair";
 /// client subscribes to `hasp-granted:<client>`. In a cluster, it subscribes to
 /// `hasp-granted:{<prefix><name>}:<client>` for each lock that it waits for.
 ///
-/// An ACL user needs `~<prefix>* ~hasp-fence:* ~hasp-queue:* ~hasp-alive:* resetchannels &hasp-granted:*`, the commands of
-/// `Token`, and EXISTS, ZADD, ZREM, ZSCORE, ZRANGE, ZREVRANGE, ZRANGEBYSCORE, ZRANK and ZCOUNT.
+/// An ACL user needs `~<prefix>* ~hasp-fence:* ~hasp-queue:* ~hasp-alive:* resetchannels &hasp-granted:*`, the commands
+/// of `Token`, and EXISTS, ZADD, ZREM, ZSCORE, ZRANGE, ZREVRANGE, ZRANGEBYSCORE, ZRANK and ZCOUNT.
 ///
 /// # Failures of the server
 ///

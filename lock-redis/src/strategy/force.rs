@@ -23,7 +23,7 @@ pub(crate) struct Target {
 }
 
 impl Target {
-    /// Reads the lock. The target is empty if the lock is free, or lacks the grant of `seen`.
+    /// Reads the lock. The target matches no grant if the lock is free, or lacks the grant of `seen`.
     pub(crate) async fn read(
         connection: &Connection,
         entries: &Entries,
@@ -74,7 +74,8 @@ pub(crate) async fn read<T: FromRedisValue + Send>(
     Ok((last.map(FencingToken::new), found))
 }
 
-/// A forced release needs permissions only for the key of the lock, and works whatever the other keys contain.
+/// Returns `None` for a key that is forbidden or has another type. So a forced release works whatever the other keys
+/// of the lock contain. Except with `Fair`, it also needs no permission for them.
 fn if_readable<T>(reply: Result<T, Failure>) -> Result<Option<T>, Failure> {
     match reply {
         Err(failure) if failure.is_command_missing() || failure.is_server_code("WRONGTYPE") => Ok(None),

@@ -10,7 +10,8 @@ use crate::connection::Connection;
 use crate::error::is_acceptable;
 use crate::strategy::keys;
 
-/// The ttl of a test lock. If it expired on a slow connection, its renewal and release would skip the commands under test.
+/// The ttl of a test lock. If it expired on a slow connection, its renewal and release would skip the commands under
+/// test.
 const TTL: Duration = Duration::from_secs(10);
 
 /// Acquires, renews and releases a test lock. So a missing permission or command is reported now, and not while a lock

@@ -1,8 +1,9 @@
 //! The fair lock: the lock of [`Token`](crate::Token), with a queue of waiters in Redis. Redisson's `RFairLock` has
-//! such a queue, too; here the release also reserves the lock for the next waiter. All scripts contain `queue.lua`.
+//! such a queue, too; here the release also reserves the lock for the next waiter.
+//! The scripts that acquire and release share the functions in `queue.lua`.
 //!
 //! 1. **Acquire** (`acquire.lua`): take the lock if it is free and nobody waits. Otherwise subscribe to the client's
-//!    channel, and then join the queue with a ticket.
+//!    channel, and then join the queue with a *ticket*, the number by which the queue is sorted.
 //! 2. **Wait**: repeat that request at each heartbeat, to show that the waiter is alive, and after each message. If the
 //!    lock is reserved for the claim, the request confirms the hand-over, and the lease counts from it.
 //! 3. **Renew** as `Token` does.
@@ -68,11 +69,14 @@ pub(crate) enum Answer {
     Waiting(Place),
 }
 
-/// What remains to be done after a script: nothing; check more waiters; wake the next waiter, whose message the server
-/// has refused; or admit waiters to a group.
+// The codes in `left`, the last number of a script's result. They say what is left to do for the waiters.
+/// Nothing is left to do.
 const DONE: i64 = 0;
+/// The script has stopped at its limit of waiters, so another request must continue.
 const MORE: i64 = 1;
+/// The user may not send the message to the next waiter. That waiter is served when it asks again.
 const REFUSED: i64 = 2;
+/// A group holds the lock, and may have room for waiters now. `holds/release.lua` admits them.
 const ADMIT: i64 = 3;
 
 impl Queue {
@@ -178,7 +182,8 @@ impl Queue {
         }
     }
 
-    /// Sends an acquire request, over a pool only when it is this waiter's turn. Returns `None` if `stop` fires first.
+    /// Sends an acquire request. Over a pool, it first waits for a `WaiterPermit`. Returns `None` if `stop` fires
+    /// first.
     async fn send_in_turn(
         &self,
         claim: &Claim,
@@ -263,8 +268,8 @@ impl Queue {
         let args = &[value, entry, fence_ttl, publish, channels, pickup_ttl, &fence::argument(token)];
         let call = Call { keys: &input.keys.each_ref().map(|key| &**key), args };
         let freed = match self.free(&self.scripts.release, &call, &input).await {
-            // While a cluster moves the keys of a lock to another node, it may refuse requests with several of them. The
-            // waiters then find the free lock by themselves.
+            // While a cluster moves the keys of a lock to another node, it may refuse requests with several of them.
+            // The waiters then find the free lock by themselves.
             Err(failure) if failure.is_server_code("TRYAGAIN") => {
                 fence::release(&self.release_alone, &self.connection, &input.keys[0], &[value, "", "", args[6]]).await
             }

@@ -12,7 +12,7 @@ use crate::strategy::entry::Entries;
 use crate::strategy::replication::MinReplicas;
 use crate::strategy::{fence, keys};
 
-/// Adds the call of `token/renew.lua`, for a lock that is a string key. A hold has the set of the holds as a third key.
+/// Adds the call for a lock that is a string key: that of `token/renew.lua`, or for a hold that of `holds/renew.lua`.
 pub(crate) fn add_entry(entries: &Entries, renew: &Renew<'_>, calls: &mut Calls) -> Result<Duration> {
     let claim = &renew.grant.claim;
     let ttl = entries.ttl(renew.ttl, "renew", &claim.key)?;

@@ -11,8 +11,8 @@ use crate::error::Failure;
 pub(crate) enum PubSubCommand {
     Subscribe,
     Unsubscribe,
-    /// Checks that the connection which carries the subscriptions is alive. A connection that this crate opens also checks
-    /// that its server is still a master.
+    /// Checks that the connection which carries the subscriptions is alive. A connection that this crate opens also
+    /// checks that its server is still a master.
     Ping,
 }
 

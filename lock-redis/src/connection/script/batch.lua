@@ -1,8 +1,8 @@
--- Runs a script for each lock of a batch. The client inserts its shortcut and its two parts at the marks in
--- double brackets below, so these comments are code.
+-- Runs a script for each lock of a batch. The client replaces the three marks in double brackets below with the
+-- script's shortcut, its part that runs once, and its part that runs for each lock. So the marks must stay as they are.
 -- KEYS: those of each lock in turn. ARGV: number of locks; a sign for each argument of the script (`=` if it is the
 -- same for all locks, else `+`); the common arguments; the others of each lock in turn.
--- Returns the answer for each lock, or nil in place of an error. A number is the answer for all locks.
+-- Returns a list with each lock's answer, and nil in place of an error. A single number is the answer for all locks.
 
 -- If the shortcut handles any locks, it sets `usual` to their common answer. For each other lock n, it sets
 -- `unusual[n]` to that lock's answer, or to `true` if the script must handle it.

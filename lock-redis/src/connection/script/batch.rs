@@ -12,7 +12,8 @@
 //! | strategy | what runs in batches |
 //! | --- | --- |
 //! | `Token`, `Reentrant`, `Fair` | acquisitions, renewals and releases |
-//! | `Token` without fencing, `Redlock` | renewals and releases |
+//! | `Token` without fencing | renewals, releases, and the script that follows if `SET NX` finds the key |
+//! | `Redlock` | renewals and releases |
 //! | a strategy with `min_replicas` | releases |
 //! | readers and permits | renewals |
 //!

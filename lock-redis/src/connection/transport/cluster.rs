@@ -84,8 +84,8 @@ struct Topology {
 
 struct Node {
     requests: Arc<Multiplexed>,
-    /// A second connection, because the server sends a message when a slot and its channels have moved, and the client
-    /// before 1.8.2 takes that message for a reply.
+    /// A second connection, because the server sends a message when a slot and its channels have moved. The redis
+    /// crate can mistake that message for the reply to a request.
     pushes: Multiplexed,
 }
 

@@ -42,8 +42,8 @@ pub(crate) const RECONNECT_AFTER: Duration = Duration::from_secs(1);
 
 /// The connection for all requests to one address.
 ///
-/// The client's `ConnectionManager` is not used. It stores the error of a refused connection and returns it for a later
-/// request, and it cannot reconnect on demand.
+/// The redis crate's `ConnectionManager` is not used. It stores the error of a refused connection and returns it for a
+/// later request, and it cannot reconnect on demand.
 pub(crate) struct Multiplexed {
     pub(crate) reconnector: Arc<Reconnector>,
     attempts: Attempts,

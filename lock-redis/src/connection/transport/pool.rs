@@ -146,7 +146,8 @@ impl NamedPool {
         }
     }
 
-    /// Returns the answer to each command. The pipeline gets the whole timeout, because its last command may be new.
+    /// Returns the answer to each command. The pipeline gets the whole timeout, because its last command may have been
+    /// added just now.
     async fn send_each(
         self,
         mut pipeline: Pipeline,

@@ -27,7 +27,8 @@ use crate::wire::address;
 use crate::wire::pubsub_command::PubSubCommand;
 use crate::wire::role;
 
-/// Opens the connection at the first subscription, and reconnects when it is lost, silent, or leads to a replica.
+/// Opens the connection in the constructor of a strategy, or else at the first subscription. It reconnects when the
+/// connection is lost, silent, or leads to a replica.
 pub(crate) struct PubSub {
     settings: ConnectionInfo,
     options: ConnectionOptions,

@@ -20,7 +20,7 @@ use crate::connection::transport::shared_socket::SharedSocket;
 use crate::error::{Cause, Failure, server_code};
 use crate::wire::address;
 
-/// How many requests may wait for the socket. With the client's default of 50, 256 tasks wait for each other.
+/// How many requests may wait for the socket. The redis crate's default of 50 is too small for 256 busy tasks.
 const QUEUE: usize = 1_024;
 
 /// The server of a multiplexed connection.

@@ -13,8 +13,8 @@ use crate::connection::transport::failovers::Failovers;
 /// How many releases each of the two lists keeps. If a lost release is not repeated, its lock ends with its ttl.
 const RELEASES: usize = 8_192;
 
-/// Releases of shorter holds have their own list, so that many of them cannot displace the release of a long hold. A
-/// release needs repeating only if replication stopped during its hold, which is more likely for a long hold.
+/// The releases of locks that were held for less than this have their own list, so that they cannot displace the
+/// others. A release needs repeating only if replication stopped while the lock was held, so the others matter more.
 const SHORT_HOLD: Duration = Duration::from_millis(100);
 
 pub(super) struct Records {

@@ -1,8 +1,10 @@
 
 -- In one step: acquires the lock, or finds that the claim already has it, or joins the queue. A waiter repeats this
--- request to show that it is alive. Returns the fencing token if the claim has the lock. Otherwise returns zero, the
--- remaining ms of the lock (negative: none), the number of waiters ahead, the ticket, and 1 if the request must be
--- repeated at once.
+-- request to show that it is alive.
+-- Returns {token} if the claim has the lock, and otherwise {0, remaining, ahead, ticket, left}:
+--   remaining  The remaining ms of the lock. It is negative if the lock is free or has no ttl.
+--   ahead      The number of waiters ahead of the claim. This and `ticket` are 0 if the claim does not wait.
+--   left       1 if the script has stopped after `LIMIT` waiters, so the client repeats it at once. Otherwise 0.
 
 local function take(time)
   local token = mint(time)

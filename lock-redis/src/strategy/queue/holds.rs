@@ -11,7 +11,7 @@
 //! 4. **Release** (`holds/release.lua`): remove the hold. The last one deletes the lock and hands it over. If nobody
 //!    waits, it publishes on the channel of `Token`, provided that the user has the permission.
 //!
-//! One request admits up to 32 waiters, so each waiter costs one message and one request. Admission stops at a writer,
+//! One request admits up to 32 waiters. Each of them costs one message and one request. Admission stops at a writer,
 //! and at a permit that does not fit, even if a later claim has a larger size and would fit. If a waiting writer is
 //! killed, the readers behind it ask again after a second, plus half a second for each waiter ahead of them, or at
 //! their heartbeat if that is earlier.

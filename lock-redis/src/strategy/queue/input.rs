@@ -53,7 +53,7 @@ pub(crate) fn entry(pushes: bool, value: &str, client: &str, ttl: &Ttl) -> Strin
     keys::joined(&["1:", if pushes { "push" } else { "poll" }, ":", id, ":", client, ":", &ttl.millis, label])
 }
 
-/// The beginning of the names of the waiters' channels. In a cluster, a message must have the slot of its lock.
+/// The beginning of the names of the waiters' channels. In a cluster, a channel must be in its lock's slot.
 pub(super) fn channels(connection: &Connection, key: &str) -> String {
     if connection.cluster().is_some() { keys::sibling(GRANTED, key) + ":" } else { format!("{GRANTED}:") }
 }

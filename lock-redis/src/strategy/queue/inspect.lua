@@ -1,5 +1,5 @@
--- Reads the lock. Returns the value, the remaining ms, the last fencing token, and the number of live waiters; for a
--- group also that of its live holds.
+-- Reads the lock. Returns the value, the remaining ms, the last fencing token, and the number of live waiters. For a
+-- group it also returns the number of live holds.
 
 local lock, fence, alive, holds = unpack(KEYS) -- `holds` is passed only for a group.
 

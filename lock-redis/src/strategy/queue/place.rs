@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-/// The reply to an acquire request whose claim now waits in the queue.
+/// The reply to an acquire request that has not got the lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Place {
-    /// The remaining ttl of the lock, if it has one.
+    /// The remaining ttl of the lock, if it has one. A reader or a permit that waits for a group gets the time after
+    /// which it may fit instead: see `holds/acquire.lua`.
     pub(crate) remaining: Option<Duration>,
     /// How many waiters are ahead.
     pub(crate) ahead: u32,

@@ -66,8 +66,9 @@ local function reserve(claim, label, its_ttl, channel, time)
 end
 
 -- Hands the free lock over to the first waiter that can be reached, and removes those before it. They join again with
--- their tickets if they are alive. If the first waiter is `me`, it is only returned. Returns the waiter's entry, or nil
--- and what is left to do: 0 (nothing), 1 (there are more waiters) or 2 (the server refuses the message).
+-- their tickets if they are alive. Returns that waiter's entry. If it is `me`, the caller must take the lock itself.
+-- If no waiter gets the lock, returns nil and a code for what is left to do: 0 (nothing), 1 (it has stopped after
+-- `LIMIT` waiters) or 2 (the user may not send the message to the next waiter).
 local function hand_over(me, time)
   local now = math.floor(time / 1000)
   remove_dead(now)

@@ -1,8 +1,12 @@
 
 -- Releases the lock if the claim holds it, removes the claim from the queue, and hands a free lock over. It may run any
 -- number of times, because anybody may hand over a free lock. A full server accepts it.
--- Returns two numbers: 1 if the lock was released, else 0; and what is left to do, as `hand_over`, or 3 if the claim
--- has waited for a group, which may now admit the waiters behind it.
+-- Returns {released, left}. `released` is 1 if it has released the lock, else 0. `left` says what is left to do:
+--   0  Nothing.
+--   1  The script has stopped after `LIMIT` waiters. The client runs it again.
+--   2  The user may not send the message to the next waiter. That waiter gets the lock when it asks again.
+--   3  The claim has left the queue while a group holds the lock. The client runs `holds/release.lua`, which admits the
+--      waiters that fit now.
 
 -- The next line is code: a batch runs the text above it once, and the text below it for each lock.
 -- For each lock:

@@ -2,7 +2,7 @@
 --
 --     if DEL lock == 1 then PUBLISH channel 0
 --
--- Returns 1; 2 if the server refused the message; or 0 if the grant had ended.
+-- Returns 1 if it has ended the grant, 2 if it has but the server refused the message, and 0 if it had already ended.
 
 local lock, fence = unpack(KEYS) -- `fence` is passed only if it was read.
 local channel, publish, owner, token = unpack(ARGV)

@@ -61,7 +61,7 @@ impl ReentrantOptions {
         if connection.options().quick_start {
             return Ok(Reentrant::plain(connection, self, channel));
         }
-        // The fence of the test lock expires at once, and the test lock does not wait for replicas.
+        // The test lock does not wait for replicas, and its fence has only the lock's own ttl.
         let options = Self { min_replicas: None, fence_outlives: Duration::ZERO };
         let mut reentrant = Reentrant::plain(connection, options, channel);
         probe::run(&reentrant, probe::claim(&reentrant.connection, ""), false).await?;

@@ -4,7 +4,8 @@
 --     if HINCRBY lock owner -1 > 0 then PEXPIRE lock ttl else DEL lock; PUBLISH channel 0
 --
 -- Here the ttl of the remaining holds does not change, because they may have a longer lease than this one.
--- Returns 1; 2 if the server refused the message; 2 plus its receivers if it has any; or 0 if the claim holds nothing.
+-- Returns 0 if the claim holds nothing. Any other number means that its hold has ended: 1 if no client has received a
+-- message, 2 if the server refused the message, and 2 + n if n clients have received it.
 
 local lock, fence = unpack(KEYS) -- `fence` is passed only with a token.
 -- `publish` is PUBLISH or SPUBLISH. An empty channel: no message.

@@ -97,8 +97,8 @@ impl TokenOptions {
     /// Makes grants without a fencing token. The server then needs less processor time for each grant.
     ///
     /// A free lock is acquired by a plain `SET NX PX`, and no key stays behind. A script runs only if the lock is held,
-    /// so an attempt that does not get the lock takes two requests instead of one. (With `min_replicas`, a script acquires
-    /// the lock.)
+    /// so an attempt that does not get the lock takes two requests instead of one. (With `min_replicas`, a script
+    /// acquires the lock.)
     ///
     /// Without a token, the protected resource cannot refuse the late write of a client that has lost the lock, for
     /// example because it was suspended. Use this only if such a write does no harm, or if the resource detects it by

@@ -11,7 +11,8 @@ use super::options::TokenOptions;
 use crate::connection::{Channel, Connection};
 use crate::strategy::queue::{Queue, holds, options::FairOptions};
 
-/// The backend for the permits. It is created on first use, because it needs permissions that other users may lack.
+/// The backend for the permits. It is created on first use, because it needs permissions that a user of exclusive locks
+/// may lack.
 pub(super) fn backend(connection: &Connection, options: &TokenOptions, channel: &Channel, has_batches: bool) -> Lazy {
     let fence_outlives = if options.fencing { options.fence_outlives } else { Duration::ZERO };
     let of_fair = FairOptions::new().with_prefix(&options.prefix).with_fence_outlives(fence_outlives);

@@ -2,8 +2,8 @@
 --
 --     if GET lock == value then DEL lock
 --
--- Returns 1; 2 if the server refused the message; 2 plus its receivers if it has any; or 0 if the claim does not hold
--- the lock.
+-- Returns 0 if the claim does not hold the lock. Any other number means that the lock is released: 1 if no client has
+-- received a message, 2 if the server refused the message, and 2 + n if n clients have received it.
 -- A full server accepts every command here (S26a).
 
 local lock, fence = unpack(KEYS) -- `fence` is passed only with a token.

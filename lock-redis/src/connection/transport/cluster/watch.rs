@@ -1,4 +1,5 @@
-//! Detects a failover that requests do not reveal, because the old master is cut off from its peers or gets none.
+//! Detects a failover that requests do not reveal: the old master may be cut off from its peers and still answer, or
+//! this client may send it no requests.
 //!
 //! The masters are asked for the slots in turn. `CLUSTER SLOTS` does not show which of two answers is newer. So a new
 //! set of masters needs a majority of the votes of all old and new masters.

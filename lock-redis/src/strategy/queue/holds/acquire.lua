@@ -1,12 +1,18 @@
 
 -- In one step: starts a group or enters it, or finds that the claim is in it, or joins the queue. Every request also
--- admits the waiters that fit. The result is that of `queue/acquire.lua`.
+-- admits the waiters that fit.
+-- Returns {token} if the claim has a hold, and otherwise {0, remaining, ahead, ticket, left}:
+--   remaining  While a group holds the lock, the ms until its earliest hold ends, or `BEHIND_WRITER` if a writer is the
+--              first waiter. Otherwise the remaining ms of the lock, as in `queue/acquire.lua`.
+--   ahead      The number of waiters ahead of the claim. This and `ticket` are 0 if the claim does not wait.
+--   left       1 if the script has stopped after `LIMIT` waiters, or has found that all holds have ended. The client
+--              then repeats it at once. Otherwise 0.
 
 lock, fence, queue, alive, holds = unpack(KEYS)
 value, entry, fence_ttl, publish, channels, pickup_ttl, ttl, life, last_ticket = unpack(ARGV)
 
--- After how many ms a claim behind a waiting writer asks again. That writer wakes nobody when it leaves the queue if it
--- is killed, or if it runs version 0.1.0.
+-- After how many ms a claim behind a waiting writer asks again. A writer that is killed, or that runs version 0.1.0,
+-- wakes nobody when it leaves the queue.
 local BEHIND_WRITER = 1000
 
 local time = clock()

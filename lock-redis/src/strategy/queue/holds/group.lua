@@ -49,7 +49,8 @@ end
 
 -- Moves waiters from the queue into the group, in their order and as long as they fit, and wakes them. Like a lock that
 -- is handed over, such a hold is short until its waiter confirms it. `settle` must follow.
--- Returns what is left to do, as `hand_over`. If a writer is first now, also returns its claim and its channel.
+-- Returns a code for what is left to do: 0 (nothing), 1 (it has stopped after `LIMIT` waiters) or 2 (the user may not
+-- send the message to the next waiter). If a writer is first now, it also returns the writer's claim and channel.
 local function admit(now)
   remove_dead(now)
   for _ = 1, LIMIT do

@@ -1,7 +1,10 @@
 
 -- Ends the hold of the claim, removes the claim from the queue, and serves the waiters that fit then. It may run any
 -- number of times. A full server accepts it.
--- The result is that of `queue/release.lua`.
+-- Returns {released, left}. `released` is 1 if it has ended the claim's hold, else 0. `left` says what is left to do:
+--   0  Nothing.
+--   1  The script has stopped after `LIMIT` waiters. The client runs it again.
+--   2  The user may not send the message to the next waiter. That waiter is served when it asks again.
 
 local token_channel, token -- The channel is that of `Token`'s waiters.
 lock, fence, queue, alive, holds = unpack(KEYS)
@@ -30,7 +33,7 @@ else
   if refusal then return refusal end
 end
 
--- Returns what is left to do, and whether the lock is held then.
+-- Serves the waiters. Returns the code `left` (nil means 0), and whether the lock is held afterwards.
 local function serve()
   remove(entry)
   if not held then
@@ -39,8 +42,8 @@ local function serve()
   end
   if not remaining then return 0, true end
   local left, writer, channel = admit(now)
-  -- The group now expires earlier than the waiting writer expects. Wake the writer, so that it learns the new time. The
-  -- other holders may be dead, and would then never wake it.
+  -- If this was the latest hold, the group now expires earlier than a waiting writer expects. If that is soon, wake the
+  -- writer, so that it learns the new time. The other holders may be dead, and would then never wake it.
   local ends_early = latest[1] == value and remaining < 2 * pickup_ttl
   if channel and ends_early then send(channel, writer .. ' 0 0') end
   return left, true

@@ -1,6 +1,6 @@
 
 -- Restarts the ttl of a live hold, and leaves the others as they are. Only the last renewal shortens the hold.
--- The result is that of `token/renew.lua`.
+-- Returns 1, or 0 if the claim no longer has its hold.
 
 local is_last, token
 lock, fence, holds = unpack(KEYS)

@@ -1,5 +1,5 @@
--- What `../acquire.lua` does if the lock is free and the clock is past the last token: the same writes in the same order.
--- Tokens of one length are compared as texts, because that is cheaper than to convert them.
+-- What `../acquire.lua` does if the lock is free and the clock is past the last token: the same writes in the same
+-- order. Tokens of one length are compared as texts, because that is cheaper than to convert them.
 
 local call, keys, args = redis.pcall, KEYS, ARGV
 local lock, fence, value, ttl, fence_ttl = keys[1], keys[2], args[1], args[2], args[3]
