@@ -373,7 +373,7 @@ impl LockGuard {
 
 impl Drop for LockGuard {
     fn drop(&mut self) {
-        // The lock belongs to the parent.
+        // In a child of `fork`, the guard must not release the lock, which belongs to the parent.
         if self.background.process.is_inherited() {
             std::mem::forget(Arc::clone(&self.guard));
         }

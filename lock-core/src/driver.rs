@@ -14,9 +14,9 @@
 //!                                                     -> closing, keeper_state
 //! ```
 //!
-//! This file has the state that all share. It always contains everything that is held or still has to be released, so
-//! that a shutdown finds it and a new keeper can take it over. Mutexes are locked in this order: the driver's, a
-//! lease's, the local queue's. None is held across an await.
+//! This file has the state that all these files share. The state always contains everything that is held or still has
+//! to be released, so that a shutdown finds it and a new keeper can take it over. Mutexes are locked in this order: the
+//! driver's, a lease's, the local queue's. None is held across an await.
 //!
 //! There are four kinds of unfinished work, and each is kept in its own way. A user's call is only counted, so that an
 //! acquisition needs no further mutex or allocation. A renewal in flight is recorded in its lease. An *orphaned call*,

@@ -303,7 +303,7 @@ impl LockGuard {
     ///
     /// The call returns as soon as the store has confirmed the delay. The store later frees the lock by itself. The
     /// next holder gets the lock when it next tries, which is at the latest after the backend's idle interval. A
-    /// [watch](LockGuard::watch) reports [`LossReason::Released`] as soon as the delay is confirmed.
+    /// [watch](LockGuard::watch) reports [`LossReason::Released`] at once, even before the store has answered.
     ///
     /// If the store [cannot keep a lock without its client](crate::backend::Guarantees::outlives_client), or `delay` is
     /// below its minimum ttl, this call renews the lock during `delay`, releases it, and only then returns. A `delay`
@@ -322,8 +322,9 @@ impl LockGuard {
     ///
     /// # Cancel safety
     ///
-    /// If the future is dropped, only the result is lost: the keeper does the rest. The process must keep running until
-    /// the store has answered or, if the store cannot keep the lock, for all of `delay`.
+    /// If the future is dropped after its first poll, only the result is lost: the keeper does the rest. The process
+    /// must keep running until the store has answered or, if the store cannot keep the lock, for all of `delay`. A
+    /// future that is dropped before its first poll releases the lock without the delay.
     ///
     /// # Examples
     ///

@@ -88,8 +88,8 @@ pub fn drift(ttl: Duration) -> Duration {
     ttl / 100 + Duration::from_millis(2)
 }
 
-/// The instant until which a holder may act, if the last request that restarted its ttl was sent at `sent_at`. It is in
-/// whole milliseconds, because the stores count in them.
+/// The instant until which a holder may act, if the last request that restarted its ttl was sent at `sent_at`. The time
+/// from `sent_at` is rounded down to whole milliseconds, because the stores count in them.
 pub(crate) fn deadline(sent_at: Moment, ttl: Duration) -> Moment {
     let safe = ttl.saturating_sub(drift(ttl));
     let rest = Duration::from_nanos(u64::from(safe.subsec_nanos() % 1_000_000));

@@ -93,7 +93,8 @@ impl Options {
         self
     }
 
-    /// Sets how long calls retry while the store cannot be reached. Zero means one attempt.
+    /// Sets how long calls retry while the store cannot be reached. Zero means one attempt, but a release is always
+    /// retried at least once.
     #[must_use]
     pub fn with_unavailable_after(mut self, limit: Duration) -> Self {
         self.unavailable_after = limit;

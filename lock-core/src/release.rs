@@ -5,7 +5,8 @@ use std::fmt;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "a failed release is an error, so there is no third result")]
 pub enum Release {
-    /// This client held the lock, and this hold has ended. The lock is free unless its owner holds it more than once.
+    /// This client held the lock, and has released it. The lock is free, unless other readers or permits hold it, its
+    /// owner holds it more than once, or the release was delayed.
     Released,
     /// This client did not hold the lock any more.
     NotHeld,

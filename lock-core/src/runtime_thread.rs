@@ -18,7 +18,7 @@ pub(crate) struct RuntimeThread {
 impl RuntimeThread {
     pub(crate) fn start(name: &str) -> io::Result<Self> {
         let ((stop, stopped), (sender, started)) = (oneshot::channel(), mpsc::sync_channel(1));
-        // The runtime is built on its own thread, because dropping one inside another panics.
+        // The runtime is built on its own thread, because dropping a runtime inside another runtime panics.
         thread::Builder::new().name(name.to_owned()).spawn(move || {
             match Builder::new_current_thread().enable_all().build() {
                 Ok(runtime) => {

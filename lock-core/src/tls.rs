@@ -52,7 +52,8 @@ pub fn certificates(pem: &[u8]) -> Option<Vec<CertificateDer<'static>>> {
 }
 
 /// The usual check of a server's certificate. In addition, the server may present one of `ca_certificates` as its own,
-/// such as the self-signed certificate that `openssl req -x509` makes. Returns `None` if no CA certificate is usable.
+/// such as the self-signed certificate that `openssl req -x509` makes. Returns `None` if no CA certificate is usable,
+/// or if there is no crypto provider.
 #[must_use]
 pub fn verifier(ca_certificates: Vec<CertificateDer<'static>>) -> Option<Arc<dyn ServerCertVerifier>> {
     let mut roots = RootCertStore::empty();

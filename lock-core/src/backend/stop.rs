@@ -25,7 +25,7 @@ pub(crate) struct Notes {
     pub(crate) changed_hands_at: Option<Moment>,
     /// Set by the driver, and taken by the loop that waits.
     pub(crate) step_back: Option<Box<StepBack>>,
-    /// When the call has stepped back for a whole gap, and no other client has taken the lock.
+    /// When the call, while it stepped back, found that no other client had taken the lock for a whole gap.
     pub(crate) unwanted_at: Option<Moment>,
 }
 

@@ -26,7 +26,7 @@ pub fn timeout<F: Future>(limit: Duration, future: F) -> impl Future<Output = Re
 }
 
 pin_project! {
-    // The future of an `async fn` would be twice as large as `F`.
+    // This is a struct, because the future of an `async fn` would be twice as large as `F`.
     pub(super) struct Timeout<F> {
         #[pin]
         future: F,

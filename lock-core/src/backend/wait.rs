@@ -1,7 +1,7 @@
 //! Loops for a backend that waits for a lock: by polling ([`poll`]) or by notification ([`notified`]).
 //!
-//! Both start with an attempt, so a free lock costs one request. Both report to the driver when the store has answered
-//! "busy". Neither drops a request that has been sent.
+//! Both start with an attempt, so a free lock costs one request. Only a client that steps back listens first. Both
+//! report to the driver when the store has answered "busy". Neither drops a request that has been sent.
 
 mod step_back;
 mod turn;

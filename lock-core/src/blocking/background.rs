@@ -49,7 +49,8 @@ impl Background {
         self.locks.as_ref().expect("only the drop takes the locks")
     }
 
-    /// Runs `call` on the thread, and blocks until it has ended. A channel of tokio would panic inside a runtime.
+    /// Runs `call` on the thread, and blocks until it has ended. It uses a channel of `std`, because blocking on one of
+    /// tokio's channels would panic inside a runtime.
     pub(super) fn wait<T: Send + 'static>(&self, call: impl Future<Output = Result<T>> + Send + 'static) -> Result<T> {
         self.process.check()?;
         let (sender, receiver) = mpsc::sync_channel(1);
@@ -65,7 +66,7 @@ impl Background {
 impl Drop for Background {
     fn drop(&mut self) {
         if self.process.is_inherited() {
-            // Dropping them would close connections that the parent still uses.
+            // In a child of `fork`, dropping these fields would close connections that the parent still uses.
             return std::mem::forget((self.locks.take(), self.thread.take()));
         }
         // The future owns the locks, so the backend is dropped on its own runtime. Panics are caught, because a panic

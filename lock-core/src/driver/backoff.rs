@@ -2,8 +2,8 @@ use std::time::Duration;
 
 use crate::Moment;
 
-/// Growing pauses between attempts: each is twice as long as the one before, up to a limit, with a jitter of a quarter
-/// either way.
+/// Growing pauses between attempts: each is twice as long as the one before, up to a maximum, with a jitter of a
+/// quarter either way.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Backoff {
     next: Duration,

@@ -19,10 +19,10 @@ use crate::backend::wait::StepBack;
 use crate::backend::{Backend, Fencing, Grant, Stop, Waiters, WakeUp};
 use crate::{LockKey, Moment};
 
-/// Long enough that a distant client's turn and a gap take a tenth of it. Clients of all releases must agree on it.
+/// Long enough that a distant client's turn and a gap take a tenth of it. All versions of Hasp must use the same value.
 const PERIOD: Duration = Duration::from_millis(1_800);
 
-/// At the beginning of a period, a client steps back after each turn. So clocks may differ by this much.
+/// How much the clients' clocks may differ. For this long after a period begins, a client steps back after each turn.
 const SKEW: Duration = Duration::from_millis(50);
 
 /// How much longer each request of a distant waiter may take: 25 ms in each direction.
@@ -84,7 +84,7 @@ impl Fairness {
             (None, _) => return,
         };
         let busy_since = last.filter(|last| wanted_at <= last.released_at).map_or(wanted_at, |last| last.busy_since);
-        // Each reading of the clock is a little different, and no period may begin twice.
+        // Each reading gives a slightly different beginning. Keep the first, so that one period does not count as two.
         let reading = beginning_of_period(grant, fencing, now);
         let known = last.map(|last| last.period_began_at).filter(|at| reading < at.saturating_add(PERIOD * 3 / 4));
         let period_began_at = known.unwrap_or(reading);

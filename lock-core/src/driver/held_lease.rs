@@ -132,7 +132,7 @@ impl HeldLease {
         }
     }
 
-    /// Whether the lock is held or kept for work whose worker matches.
+    /// Whether a matching worker runs a body or a job under this lease. False once the lease is over.
     pub(crate) fn has_work(&self, matches: impl Fn(Option<Worker>) -> bool) -> bool {
         let lease = &self.state().lease;
         !lease.is_over() && lease.work.workers().any(matches)
@@ -205,7 +205,7 @@ impl HeldLease {
         self.with(|state, now| state.lease.move_end(now.checked_add(max_hold)));
     }
 
-    /// What is left of the lease, without the limit of `max_hold`.
+    /// What is left of the lease, regardless of `max_hold`.
     pub(crate) fn margin(&self) -> Duration {
         self.state().lease.margin(Moment::now()).0
     }
@@ -378,7 +378,7 @@ impl HeldLease {
     }
 
     /// Applies a loss that is due by now, and then `change`. After unlocking the mutex, it wakes the waiting tasks and
-    /// reports the end of the lease. Every change that can end a lease goes through here.
+    /// reports the end of the lease. Every change that can end a lease goes through this method or `at`.
     fn with<T>(&self, change: impl FnOnce(&mut HeldState, Moment) -> T) -> T {
         let now = Moment::now();
         self.at(now, |state| change(state, now))

@@ -1,7 +1,7 @@
 //! The keeper: the single task of a `Locks` that renews leases, ends them on time, and sends the pending releases.
 //!
-//! All calls of the keeper run concurrently, so that a slow call does not delay the others. Each call has a drop guard
-//! that reschedules its work if the call is dropped or panics, so nothing is forgotten when a runtime ends.
+//! All calls of the keeper run concurrently, so that a slow call does not delay the others. A drop guard reschedules a
+//! renewal or a release whose call is dropped or panics, so nothing is forgotten when a runtime ends.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -28,8 +28,8 @@ const STEPS_PER_YIELD: usize = 256;
 /// calls.
 const MAX_RELEASES: usize = 256;
 
-/// How long the keeper stays awake after the last activity, so that a loop that acquires and releases a lock does not
-/// wake it each time.
+/// A keeper that has just become idle plans one more run after this time. Work that is due later than that run need not
+/// wake it. So a loop that acquires and releases a lock does not wake the keeper each time.
 const LINGER: Duration = Duration::from_secs(1);
 
 /// A keeper. It counts as running until it is dropped with its task.
@@ -145,7 +145,7 @@ impl KeeperTask {
             work.pending_releases.push((id, pending, permit));
         }
         if let Some(first) = state.schedule.due(now).next() {
-            // Each lease decides by its own ttl whether it is due soon.
+            // The first lease's ttl only selects the candidates. `begin_renewal` checks each against its own ttl.
             let due_soon = |early: Early| state.schedule.due(now.saturating_add(early.of(first.longest_ttl())));
             // A lease whose renewal is in flight is due only for a check, so it has no request to share.
             if is_slow && due_soon(Early::Usual).any(|held| !held.is_renewing()) {

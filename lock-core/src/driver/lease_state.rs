@@ -1,4 +1,4 @@
-//! The rules of one lease, as a state machine without I/O and without a clock: the time is an argument.
+//! The rules of one lease, as a state machine without I/O. Its transitions take the time as an argument.
 
 use std::time::Duration;
 
@@ -202,7 +202,7 @@ impl LeaseState {
         }
     }
 
-    /// Ends the lease because its holder releases it. The release takes care of a loss, too. With a planned end, the
+    /// Ends the lease because its holder releases it. An earlier loss then counts as handled. With a planned end, the
     /// lock stays held in the store until then.
     pub(crate) fn release(&mut self, planned_end: Option<PlannedEnd>) {
         if planned_end.is_some() {
@@ -239,7 +239,7 @@ impl LeaseState {
         (changed, end)
     }
 
-    /// What is left until the deadline, without the limit of `max_hold`, and the ttl that the holder wants.
+    /// What is left until the deadline, regardless of `max_hold`, and the ttl that the holder wants.
     pub(crate) fn margin(&self, now: Moment) -> (Duration, Duration) {
         (self.deadline.saturating_duration_since(now), self.ttl)
     }
@@ -306,7 +306,8 @@ impl LeaseState {
     /// Handles a loss. Returns whether a release must be sent, and the extensions that will get no result. The caller
     /// drops these after it has unlocked the mutex.
     ///
-    /// While work still runs, this only starts its `grace`. The guard releases the lock, or else the entry runs out.
+    /// While work still runs, this only starts the `grace` and returns `None`. The guard releases the lock when the
+    /// work has stopped. If the work does not stop, the entry expires.
     pub(crate) fn take_loss(
         &mut self,
         has_sessions: bool,
@@ -472,8 +473,8 @@ impl LeaseState {
     }
 
     /// Whether the answer comes from a request that was sent before `extend` was called. A backend may pass on such a
-    /// late reply, and the extension would then end too soon. The answer must be newer than the last one, or the
-    /// extension might be repeated for ever.
+    /// late reply, and the extension would then end too soon. Only an answer that is newer than the last one counts
+    /// here, because the extension might otherwise be repeated for ever.
     fn predates_extension(&self, id: RenewalId, renewal: &Renewal) -> bool {
         let is_later = |extension: &Extension| extension.sent_with == Some(id) && renewal.sent_at < extension.asked_at;
         self.phase == Phase::Held && self.answered_at < renewal.sent_at && self.extensions().iter().any(is_later)
@@ -506,9 +507,9 @@ impl LeaseState {
         }
     }
 
-    /// Handles the store's answer to a renewal. The new ttl counts from the request and replaces the earlier answer,
-    /// even if it is shorter. The ttl that the holder wants shortens the deadline only if an extension has set it. The
-    /// deadline of a fixed lease changes only by an extension.
+    /// Handles the store's answer to a renewal. The granted ttl counts from the request and replaces the earlier
+    /// answer, even if it is shorter. Apart from that, only an extension can make the deadline earlier. The deadline of
+    /// a fixed lease also becomes later only by an extension.
     fn restart(&mut self, renewal: Renewal, extended: Option<Duration>, now: Moment) {
         self.ttl = extended.unwrap_or(self.ttl);
         let asked = lease::deadline(renewal.sent_at, self.ttl);

@@ -106,7 +106,7 @@ impl PendingRelease {
     /// Sends the release once, if it is due, and returns what is still pending.
     pub(super) async fn send(mut self, driver: &Arc<Driver>) -> Option<Self> {
         if self.due > Moment::now() {
-            // An orphaned call was a delayed release, so its abandon must wait for the planned end.
+            // This happens after an orphaned delayed release, whose abandon must wait for the planned end.
             return Some(self);
         }
         let entry = self.queue_entry.take();
@@ -149,7 +149,7 @@ impl PendingRelease {
     fn retry_later(mut self, driver: &Driver, is_answered: bool, why: &str) -> Option<Self> {
         let now = Moment::now();
         let next = now.saturating_add(self.backoff.pause());
-        // A shutdown ends the session too.
+        // During a shutdown the retries may end with the ttl, because the shutdown ends the session.
         if driver.has_sessions() && !is_answered && !driver.closing.is_raised() {
             self.due = next;
             return Some(self);

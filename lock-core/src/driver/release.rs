@@ -1,8 +1,8 @@
 //! Releasing, at once or after a delay, for a caller that waits for the answer.
 //!
-//! A delayed release is the last renewal of its grant, and each retry asks only for the time that is left. If the delay
-//! is below the store's shortest ttl, the driver keeps the lock for the delay instead. `max_hold` does not limit the
-//! delay, because a job could then run twice.
+//! A delayed release is the last renewal of its grant, and each retry asks only for the time that is left. If the store
+//! cannot keep a lock without its client, or the delay is below its shortest ttl, the driver keeps the lock for the
+//! delay instead. `max_hold` does not limit the delay, because a scheduled job could otherwise run twice.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,8 +55,8 @@ impl ReleaseCall<'_> {
     /// than its lease finds its connections dead.
     ///
     /// After a lost reply, a retry may find that the lock is not held. That counts as released if the lock was held
-    /// when the release began, and the first request explains the answer: before the deadline for a plain release, and
-    /// after the planned end for a delayed one.
+    /// when the release began, and the earlier request can have freed it. A plain release assumes this before the
+    /// deadline, and a delayed release after the planned end.
     async fn run(&mut self, was_held: bool, retry_for: Duration) -> Result<Release> {
         let (deadline, planned_end) = (self.held.deadline(), self.held.planned_end());
         let is_expected = |now| planned_end.map_or(now < deadline, |end| end.at <= now);

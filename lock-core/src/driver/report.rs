@@ -227,7 +227,7 @@ impl AcquisitionReport<'_> {
             }
             Ok(None) => self.not_acquired("busy", None),
             Err(error) if error.kind() == ErrorKind::TimedOut => self.not_acquired("busy", None),
-            // The store works.
+            // A shutdown is not a failure of the store.
             Err(error) if error.kind() == ErrorKind::ShutDown => self.not_acquired("cancelled", Some(error)),
             Err(error) => self.not_acquired("failed", Some(error)),
         };

@@ -36,7 +36,7 @@ struct Bucket {
     leases: Vec<Arc<HeldLease>>,
 }
 
-/// Where a bucket is in the order. If several buckets are due at the same time, the last of them may have room.
+/// Where a bucket is in the order. If several buckets are due at the same time, only the last of them gets new leases.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Place {
     due: Moment,

@@ -2,7 +2,7 @@ use std::thread::{self, ThreadId};
 
 use tokio::task;
 
-/// The task or thread that holds a lock, waits for one, or calls a shutdown. It must not wait for itself.
+/// The task or thread that holds a lock, waits for one, or calls a shutdown. Used to detect a wait for oneself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Worker {
     Task(task::Id),

@@ -106,7 +106,7 @@ impl Watch {
 
     /// Returns why the last renewal failed, or `None` if it succeeded. Use it to explain why
     /// [`expires_within`](Watch::expires_within) has returned. After a loss it is `None`, because the error is then
-    /// logged with the loss, and [`check`](Watch::check) names it.
+    /// logged with the loss. If the lease has expired, [`check`](Watch::check) names the error too.
     #[must_use]
     pub fn renewal_error(&self) -> Option<Error> {
         if self.is_inherited() {

@@ -72,7 +72,7 @@ pub(crate) struct Outage {
 /// Why a task does not have the lock yet.
 #[derive(Debug)]
 pub(crate) enum Delay {
-    /// Another client holds the lock.
+    /// The lock is busy: another client, or another task of this process, holds it.
     Contended,
     /// The store is still granting the lock to the readers and permits ahead.
     Queued,

@@ -18,7 +18,8 @@ pub(super) struct SharedTurns {
     asking: u32,
     waiting_readers: u32,
     waiting_permits: u32,
-    /// The smallest semaphore size among the permits in flight. Later claims must not overtake these and fill it.
+    /// The smallest semaphore size among the permits in flight. Later claims could overtake these permits, so no more
+    /// claims get a turn than this size allows.
     smallest: Option<u32>,
     /// How many claims were granted in a row without a wait. Each doubles the number that may be in flight. So a free
     /// key fills in a few round trips, and a semaphore that other processes have filled gets only a few waiters.
