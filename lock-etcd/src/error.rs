@@ -30,6 +30,8 @@ pub(crate) enum Failure {
     LeaseUnproven,
     /// The leader that answered the keep-alive has been replaced, and the new leader may not know of the restarted ttl.
     LeaderChanged,
+    /// A later renewal has asked for a longer ttl, so this one must not move the key to its shorter lease.
+    Overtaken,
     /// The server's answer does not have the form that the request expects.
     UnexpectedAnswer(&'static str),
     /// The answer came from another cluster, so ours has not seen the request.
@@ -195,6 +197,11 @@ impl Failure {
                 "the cluster elected another leader while the lease was being renewed".to_owned(),
                 "try again",
             ),
+            Self::Overtaken => Diagnosis::outage(
+                Effect::None,
+                "a renewal with a longer ttl has overtaken this one".to_owned(),
+                "rely on the answer to that renewal",
+            ),
             Self::UnexpectedAnswer(message) => Diagnosis::new(
                 ErrorKind::Backend,
                 Effect::Unknown,
@@ -253,6 +260,7 @@ impl Failure {
             | Self::LeaseGone
             | Self::LeaseUnproven
             | Self::LeaderChanged
+            | Self::Overtaken
             | Self::UnexpectedAnswer(_) => None,
         }
     }

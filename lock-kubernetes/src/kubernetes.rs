@@ -7,7 +7,8 @@
 //! 2. **A lease has ended** if this client has seen no renewal for a whole ttl. A client that has only just arrived
 //!    uses the server's record of the last write instead, plus a margin. It compares the time in `managedFields` with
 //!    the header `Date`. `inspect`, `list` and `force_release` do the same.
-//! 3. **Renew.** Write the Lease again, which restarts the other clients' timers.
+//! 3. **Renew.** Write the Lease again, which restarts the other clients' timers. Only the last renewal may shorten
+//!    the lease.
 //! 4. **Release.** Delete a Lease that Hasp has created. In any other, clear the holder.
 
 use std::collections::HashMap;
@@ -233,7 +234,7 @@ impl Kubernetes {
                 if api.free(&seen.record).await? {
                     return Ok(None);
                 }
-            } else if let Some(written) = api.put(&seen.record.renewed(claim, terms, held.token)).await? {
+            } else if let Some(written) = api.put(&seen.renewed(claim, terms, held.token)).await? {
                 return Ok(Some(written));
             }
             if !self.read_again(&mut seen).await? {

@@ -1,8 +1,10 @@
 use std::time::Duration;
 
-use lock_core::Moment;
+use k8s_openapi::api::coordination::v1::Lease;
+use lock_core::backend::Claim;
+use lock_core::{FencingToken, Moment};
 
-use crate::record::Record;
+use crate::record::{Record, Terms};
 
 /// A Lease, and since when this client has seen no renewal of it. The holder sent its last renewal before that moment.
 /// So the holder's deadline is less than a ttl after it, whatever any wall clock shows.
@@ -36,6 +38,17 @@ impl Observation {
     /// How long the lease may still last, by this client's monotonic clock.
     pub(crate) fn remaining(&self) -> Duration {
         self.ends_at.remaining()
+    }
+
+    /// The Lease, renewed by its holder. Only a delayed release may shorten the lease. Any other renewal may have been
+    /// overtaken by an extension, on which the holder relies.
+    pub(crate) fn renewed(&self, claim: &Claim, mut terms: Terms, token: FencingToken) -> Lease {
+        if !terms.is_released {
+            let remaining = self.remaining();
+            let seconds = remaining.as_secs() + u64::from(remaining.subsec_nanos() > 0);
+            terms.ttl = terms.ttl.max(Duration::from_secs(seconds));
+        }
+        self.record.renewed(claim, terms, token)
     }
 
     /// How long a candidate must still wait. The server's clock is used only until this client sees a write. So a wrong

@@ -72,6 +72,12 @@ impl GrantState {
         self.attachment().modified
     }
 
+    /// The longest ttl, in seconds, of the key's lease and of those to which the key may have moved.
+    pub(crate) fn longest_seconds(&self) -> i64 {
+        let attachment = self.attachment();
+        attachment.subscriptions.iter().map(|known| known.used.seconds).fold(attachment.lease.seconds, i64::max)
+    }
+
     /// Notes that a request is about to move the key to another lease, and that its reply may be lost. Returns whether
     /// the grant did not use that lease yet.
     pub(crate) fn note_possible_move(&self, used: &LeaseUse) -> bool {

@@ -33,6 +33,8 @@ pub(crate) async fn renew(leases: &Arc<Leases>, batch: &[Renew<'_>]) -> Vec<Resu
                 continue;
             }
         };
+        // An earlier move of unknown outcome may have attached the key to a longer lease, which it must not leave.
+        let seconds = if renew.last { seconds } else { seconds.max(state.longest_seconds()) };
         let (item, lease) = (BatchItem { index, key, state }, state.lease());
         // The last renewal needs a lease that no other lock uses and that has exactly this ttl.
         let keeps_lease =
@@ -40,7 +42,7 @@ pub(crate) async fn renew(leases: &Arc<Leases>, batch: &[Renew<'_>]) -> Vec<Resu
         if keeps_lease {
             kept.entry(lease.id).or_insert_with(|| Holders { leases, lease, items: Vec::new() }).items.push(item);
         } else {
-            moved.push(Move { leases, item, seconds, last: renew.last }.run());
+            moved.push(Move { leases, item, old: lease, seconds, last: renew.last }.run());
         }
     }
     let kept = join_all(kept.into_values().map(Holders::renew));
@@ -82,6 +84,8 @@ pub(super) fn fail_all(items: &[BatchItem<'_>], failure: Failure) -> Vec<Indexed
 struct Move<'a> {
     leases: &'a Arc<Leases>,
     item: BatchItem<'a>,
+    /// The lease that the key had when the renewal began.
+    old: Arc<Lease>,
     seconds: i64,
     /// After the last renewal, the key does not need this client any more: the server ends its lease.
     last: bool,
@@ -104,9 +108,9 @@ impl Move<'_> {
 
     /// Attaches the key to its new lease; none if the key is gone.
     async fn attach(&self) -> Result<Option<Renewal>, Failure> {
-        let Self { leases, item: BatchItem { state, .. }, seconds, last } = *self;
-        let (started, old) = (Moment::now(), state.lease());
-        let new = if old.is_session && !last {
+        let Self { leases, item: BatchItem { state, .. }, seconds, last, .. } = *self;
+        let started = Moment::now();
+        let new = if self.old.is_session && !last {
             leases.session(seconds).await?
         } else {
             leases.fixed_lease(fixed_lease_id(state.claim, seconds), seconds).await?
@@ -121,6 +125,14 @@ impl Move<'_> {
         // If an earlier move of unknown outcome was applied, the first try reads its revision, and the second try uses
         // it.
         for _ in 0..2 {
+            // An extension may have overtaken this call. If it is sent only after this check, the comparison with
+            // `modified` keeps this move from being applied after it.
+            if !last && state.longest_seconds() > seconds {
+                if is_first {
+                    state.revert_possible_move(&new);
+                }
+                return Err(Failure::Overtaken);
+            }
             // Nobody watches the lease after the last renewal.
             let puts_marker = !last && !new.is_marked();
             let putting = leases.endpoints.txn(|| {
@@ -138,7 +150,7 @@ impl Move<'_> {
             let answer = match putting.await {
                 Err(full) if full.is_full() => {
                     if let Some(modified) = self.attached_at(&new).await.map_err(Failure::after_write)? {
-                        return Ok(Some(self.finish(&old, new, modified).await));
+                        return Ok(Some(self.finish(new, modified).await));
                     }
                     Err(full)
                 }
@@ -153,7 +165,7 @@ impl Move<'_> {
                 if puts_marker {
                     new.set_marked();
                 }
-                return Ok(Some(self.finish(&old, new, revision(&answer)?).await));
+                return Ok(Some(self.finish(new, revision(&answer)?).await));
             }
             let found = answer.op_responses().into_iter().find_map(read_answer);
             let found = found.as_ref().and_then(|read| read.kvs().first());
@@ -173,10 +185,10 @@ impl Move<'_> {
         Ok(found.map(KeyValue::mod_revision))
     }
 
-    async fn finish(&self, old: &Lease, new: LeaseUse, modified: i64) -> Renewal {
+    async fn finish(&self, new: LeaseUse, modified: i64) -> Renewal {
         let renewal = Renewal::new(new.alive_since(), new.granted);
         self.item.state.note_move(new, modified);
-        self.leases.revoke_fixed(old).await;
+        self.leases.revoke_fixed(&self.old).await;
         renewal
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use lock_core::backend::{Backend, Renew, Stop};
 use lock_core::{Effect, ErrorKind, Lease, Locks, LossReason, Moment, Options, Release};
 use lock_testkit::fault::{Proxy, Request};
@@ -218,6 +219,27 @@ async fn an_extension_with_a_lost_reply_does_not_shorten_the_lock() {
         }
         assert_eq!((is_granted, is_lost), (false, false), "{:?} too early", deadline.remaining());
         tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}
+
+/// A keeper that has stalled is replaced, and later finishes the renewal that it has begun.
+#[tokio::test]
+async fn an_overtaken_extension_does_not_shorten_the_lock() {
+    let cluster = one();
+    let etcd = etcd(&cluster).await;
+    // Otherwise the stalled call would begin to create this session, and the other call would wait for it.
+    let _session = acquire(&etcd, &renewed_claim("other", secs(1_200))).await;
+    for claim in [renewed_claim("a", secs(600)), fixed_claim("b", secs(600))] {
+        let held = acquire(&etcd, &claim).await;
+        let shorter = [Renew::new(&held, secs(1_200))];
+        let mut stalled = etcd.renew(&shorter);
+        assert!((&mut stalled).now_or_never().is_none());
+        etcd.renew(&[Renew::new(&held, secs(3_600))]).await.remove(0).unwrap();
+
+        let answer = stalled.await.remove(0);
+        let remaining = etcd.inspect(&claim.key).await.unwrap().remaining.unwrap();
+        assert!(remaining > secs(1_200), "{remaining:?} are left after {answer:?}");
+        assert_eq!(answer.unwrap_err().kind(), ErrorKind::Unavailable);
     }
 }
 

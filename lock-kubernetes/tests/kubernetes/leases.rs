@@ -2,16 +2,17 @@
 
 use std::fs;
 
+use futures_util::FutureExt;
 use futures_util::future::join_all;
 use k8s_openapi::jiff::Timestamp;
-use lock_core::backend::Backend;
+use lock_core::backend::{Backend, Renew};
 use lock_core::{ErrorKind, FencingToken, Release};
 use lock_kubernetes::Kubernetes;
 use lock_testkit::support::{acquire, fixed_claim};
 use lock_testkit::{EtcdCluster, KubernetesCluster, TempFolder};
 use serde_json::{Value, json};
 
-use crate::fixture::{LONG, Namespace, renew};
+use crate::fixture::{LONG, Namespace, SOME, is_taken, renew};
 
 #[tokio::test]
 async fn a_lease_has_format_1_and_its_release_deletes_it() {
@@ -93,6 +94,27 @@ async fn each_renewal_moves_the_time_to_another_second() {
         let before = second();
         renew(&backend, &grant).await.unwrap();
         assert!(second() > before);
+    }
+}
+
+/// A keeper that has stalled is replaced, and later finishes the renewal that it has begun.
+#[tokio::test]
+async fn an_overtaken_renewal_does_not_shorten_the_lease() {
+    let namespace = Namespace::new();
+    let backend = namespace.connect().await;
+    for (key, is_last) in [("extended", false), ("released", true)] {
+        let grant = acquire(&backend, &fixed_claim(key, SOME)).await;
+        let shorter = [Renew::new(&grant, SOME)];
+        let mut stalled = backend.renew(&shorter);
+        assert!((&mut stalled).now_or_never().is_none());
+        let longer = if is_last { Renew::last(&grant, LONG) } else { Renew::new(&grant, LONG) };
+        namespace.connect().await.renew(&[longer]).await.remove(0).unwrap();
+
+        stalled.await.remove(0).unwrap();
+        // This one has stalled before it could read the state of the grant.
+        assert_eq!(renew(&backend, &grant).await.unwrap().ttl, SOME);
+        namespace.age(key, SOME * 2);
+        assert!(!is_taken(&backend, key).await, "{key}");
     }
 }
 
