@@ -228,15 +228,9 @@ pub(super) fn trials(suite: &mut Suite) {
     // report the remaining ttl.
     suite.when(checked_renewal && entry, "renew::the_others_of_a_batch_live_on", async |fixture| {
         let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
-        let mut grants = Vec::new();
-        for _ in 0..3 {
-            grants.push(take(&*ours, &claim(fixture, &key("beside"), steady(fixture))).await?);
-        }
-        release_held(&*ours, &grants[1]).await?;
-        let batch: Vec<_> = grants.iter().map(|grant| Renew::new(grant, long(fixture))).collect();
-        let _one_is_lost = ours.renew(&batch).await;
-        tokio::time::sleep(grants[2].ttl + Duration::from_millis(50)).await;
-        for grant in [&grants[0], &grants[2]] {
+        let grants = renewed_beside_a_lost_one(fixture, &*ours).await?;
+        tokio::time::sleep(grants[1].ttl + Duration::from_millis(50)).await;
+        for grant in &grants {
             assert_held(fixture, &*theirs, &grant.claim.key).await?;
             release_held(&*ours, grant).await?;
         }
@@ -294,13 +288,37 @@ async fn held_and_renewed(
         let held = hold_shortly(fixture, client, &key("renew")).await?;
         tokio::time::sleep(pause).await;
         let before = Moment::now();
-        let is_late = || Moment::now() >= deadline(held.sent_at, held.ttl);
-        match renew(client, &held, ttl).await {
-            Ok(renewal) => return Ok((held, before, renewal)),
-            Err(error) if matches!(error.kind(), ErrorKind::Lost | ErrorKind::Unavailable) && is_late() => {
-                repetition::report("a renewal of the suite", format_args!("it ended after its lease: {error}"));
-            }
-            Err(error) => return Err(error),
+        if let Some(renewal) = unless_late(&held, renew(client, &held, ttl).await)? {
+            return Ok((held, before, renewal));
         }
+    }
+}
+
+/// Acquires two locks, and renews them for a long time in one batch, with a lost grant between them. Like
+/// [`held_and_renewed`], it tries again after a stall.
+async fn renewed_beside_a_lost_one(fixture: &dyn Fixture, client: &dyn Backend) -> Result<[Grant; 2]> {
+    let lost = hold(fixture, client, &key("between")).await?;
+    release_held(client, &lost).await?;
+    let next_grant = async || take(client, &claim(fixture, &key("beside"), steady(fixture))).await;
+    loop {
+        let (first, last) = (next_grant().await?, next_grant().await?);
+        let mut answers = client.renew(&[&first, &lost, &last].map(|grant| Renew::new(grant, long(fixture)))).await;
+        expect(format!("answers to a batch from `{}` on", first.claim.key), &answers.len(), &3);
+        let renewals = [unless_late(&last, answers.remove(2))?, unless_late(&first, answers.remove(0))?];
+        if renewals.iter().all(Option::is_some) {
+            return Ok([first, last]);
+        }
+    }
+}
+
+/// The answer to a renewal of `held`, or `None` if the renewal has failed after the lease was over.
+fn unless_late(held: &Grant, answer: Result<Renewal>) -> Result<Option<Renewal>> {
+    let is_late = Moment::now() >= deadline(held.sent_at, held.ttl);
+    match answer {
+        Err(error) if is_late && matches!(error.kind(), ErrorKind::Lost | ErrorKind::Unavailable) => {
+            repetition::report("a renewal of the suite", format_args!("it ended after its lease: {error}"));
+            Ok(None)
+        }
+        answer => answer.map(Some),
     }
 }
