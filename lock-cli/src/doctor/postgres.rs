@@ -64,8 +64,8 @@ const UPKEEP: &str = "SELECT
 pub(super) async fn check(store: &Postgres) -> Vec<Finding> {
     let options = &store.options;
     let limit = options.connect_limit;
-    // Like the backend's connection, this one logs no warnings.
-    let connected = Session::connect(&store.url(), options).with_subscriber(NoSubscriber::new()).await;
+    // Only this connection logs its warnings. They are about the URL and the environment, which no finding covers.
+    let connected = Session::connect(&store.url(), options).await;
     let (settings, upkeep) = match connected.map_err(|error| for_users(&error)) {
         Ok(mut connection) => {
             // This query comes first, because the first answer through a pooler may wait for a login. In the query for

@@ -284,6 +284,13 @@ fn postgres_is_checked() {
 }
 
 #[test]
+fn a_warning_about_the_url_of_postgres_is_printed_once() {
+    let server = PostgresServer::start().unwrap();
+    let Outcome { messages, .. } = run(&(server.url() + "?sslmode=prefer&sslrootcert=system"), "doctor");
+    assert_eq!(messages.matches("`sslrootcert` has no effect").count(), 1, "{messages}");
+}
+
+#[test]
 fn a_second_set_of_tables_in_postgres_must_be_chosen_and_is_named() {
     let server = PostgresServer::start().unwrap();
     for role in ["web", "worker"] {
