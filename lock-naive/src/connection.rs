@@ -135,7 +135,7 @@ impl Connection {
         let mut found = Inspection::default();
         let value: Option<Vec<u8>> = self.read("inspect", key, cmd("GET").arg(self.wire_key(key))).await?;
         if let Some(value) = value {
-            let pttl: i64 = self.ask("inspect", key, cmd("PTTL").arg(self.wire_key(key))).await?;
+            let pttl: i64 = self.read("inspect", key, cmd("PTTL").arg(self.wire_key(key))).await?;
             // -2: the key does not exist. -1: the key has no ttl.
             found.held = pttl != -2;
             found.holder = found.held.then(|| String::from_utf8_lossy(&value).into_owned());
@@ -153,7 +153,8 @@ impl Connection {
         loop {
             let mut scan = cmd("SCAN");
             scan.arg(cursor).arg("MATCH").arg(&pattern).arg("COUNT").arg(1_000).arg("TYPE").arg("string");
-            let (next, page): (u64, Vec<Vec<u8>>) = self.send("list", &scan).await?;
+            let page = self.send("list", &scan).await.map_err(|error| error.with_effect(Effect::None));
+            let (next, page): (u64, Vec<Vec<u8>>) = page?;
             found.extend(page.iter().filter_map(|wire_key| self.keys().lock_at(wire_key)));
             if next == 0 {
                 return Ok(found.into_iter().collect());

@@ -7,7 +7,7 @@ use lock_core::backend::Backend;
 use lock_core::{Effect, ErrorKind, Lease, LockKey};
 use lock_naive::{BlindDelete, GetSet, NaiveOptions, SetnxExpire};
 use lock_testkit::RedisServer;
-use lock_testkit::fault::WrongAddress;
+use lock_testkit::fault::{Proxy, Request, WrongAddress};
 use lock_testkit::support::{acquire, eventually, fixed_claim, soon};
 
 use crate::fixture::{SHORT_TIMEOUT, long_timeout, manager, strategies};
@@ -135,6 +135,19 @@ async fn each_error_of_connecting_names_the_server() {
         let limit = if message.ends_with("did not answer") { SECOND } else { SECOND * 10 };
         let error = BlindDelete::connect_with(&url, NaiveOptions::new().with_connect_limit(limit)).await.unwrap_err();
         check(&error, kind, Effect::None, &message);
+    }
+}
+
+#[tokio::test]
+async fn a_read_whose_reply_is_lost_has_no_effect() {
+    let server = RedisServer::start().unwrap();
+    let proxy = Proxy::start(server.addr()).unwrap();
+    let connect = async || BlindDelete::connect_with(&server.url_at(proxy.addr()), long_timeout()).await.unwrap();
+    let (inspecting, listing) = (connect().await, connect().await);
+    let held = acquire(&inspecting, &fixed_claim("a", SECOND * 600)).await;
+    let _lost = ["PTTL", "SCAN"].map(|command| proxy.when(Request::command(command)).lose_reply());
+    for error in [inspecting.inspect(&held.claim.key).await.unwrap_err(), listing.list("").await.unwrap_err()] {
+        assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::None), "{error}");
     }
 }
 
