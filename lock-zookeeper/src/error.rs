@@ -277,6 +277,12 @@ pub(crate) fn explain_as(
     }
 }
 
+/// Whether a server has sent one of the TLS alerts for a missing or untrusted client certificate.
+fn may_want_certificate(reasons: &str) -> bool {
+    reasons.contains("fatal alert")
+        && ["Certificate", "UnknownCA", "HandshakeFailure"].iter().any(|word| reasons.contains(word))
+}
+
 /// The advice for the failures whose message has none.
 fn advice(failure: &Failure) -> Option<Advice> {
     let (remedy, text) = match failure {
@@ -286,8 +292,11 @@ fn advice(failure: &Failure) -> Option<Advice> {
         Failure::Tls(reasons) if reasons.contains("corrupt message") => {
             (Remedy::Address, "check that this is the server's secureClientPort")
         }
-        Failure::Tls(_) => {
+        Failure::Tls(reasons) if may_want_certificate(reasons) => {
             (Remedy::Certificate, "set a client certificate that the server trusts with {`Login::with_certificate`}")
+        }
+        Failure::Tls(_) => {
+            (Remedy::Network, "check the host name, the certificates of both sides and the server's log")
         }
         Failure::Timeout(_) => {
             (Remedy::RequestLimit, "check that the server in use is up and reachable, or raise {the request timeout}")
@@ -445,6 +454,8 @@ mod tests {
                 "no session within 2s: zk1:2181 refused the connection",
             ),
             (Failure::Timeout(limit), K::Unavailable, E::Unknown, "not answer within 2s"),
+            (Failure::Tls("received fatal alert: BadCertificate".into()), K::Rejected, E::None, "set a client cert"),
+            (Failure::Tls("received fatal alert: ProtocolVersion".into()), K::Rejected, E::None, "the server's log"),
             (Failure::NoChroot, K::Rejected, E::None, "create it"),
             (Failure::NoParents, K::Unavailable, E::None, "which program deletes it"),
             (Failure::NodeGone, K::Unavailable, E::None, "try again"),
