@@ -9,7 +9,9 @@ use std::time::Duration;
 pub use self::watch::Watch;
 use crate::backend::Grant;
 use crate::driver::{self, GuardState, HeldLease, KeeperRef, STALL_TIMEOUT, Worker};
-use crate::{ErrorKind, FencingToken, LockKey, LossReason, Moment, Release, Result, lease};
+use crate::{
+    Advice, Effect, Error, ErrorKind, FencingToken, Lease, LockKey, LossReason, Moment, Release, Remedy, Result, lease,
+};
 
 /// Proof that you hold a lock. Dropping the guard releases the lock.
 ///
@@ -136,7 +138,7 @@ impl LockGuard {
     ///
     /// `Lost` (or `ShutDown`) if the lock is lost before or during the call; `InvalidInput` if `ttl` is outside the
     /// backend's range. After any other error the lease is unchanged; if the error's effect is
-    /// [`Effect::Unknown`](crate::Effect::Unknown), the store may keep the lock for longer than the guard.
+    /// [`Effect::Unknown`], the store may keep the lock for longer than the guard.
     ///
     /// # Cancel safety
     ///
@@ -315,7 +317,7 @@ impl LockGuard {
     ///
     /// # Errors
     ///
-    /// - `InvalidInput` if `delay` is above [`Lease::MAX_TTL`](crate::Lease::MAX_TTL). The lock is released at once.
+    /// - `InvalidInput` if `delay` is above [`Lease::MAX_TTL`]. The lock is released at once.
     /// - `ShutDown` if [`Locks::shutdown`](crate::Locks::shutdown) released the lock while this call kept it.
     /// - Otherwise the error of the last attempt. The keeper continues to send the request. If the program ends before
     ///   that succeeds, the lock ends with its lease, or after `delay` if the request was applied.
@@ -352,8 +354,12 @@ impl LockGuard {
     /// Like [`release_after`](Self::release_after), but retries a failed request for up to `retry_for`.
     pub(crate) async fn release_after_with_retries(mut self, delay: Duration, retry_for: Duration) -> Result<Release> {
         let driver = &self.handle.driver;
-        lease::check_ttl(delay, Duration::ZERO, driver.backend.name(), "release_after")
-            .map_err(|error| error.with_key(self.key()))?;
+        if delay > Lease::MAX_TTL {
+            let problem = format!("a delay of {delay:?} is above the maximum of 365 days");
+            let error =
+                Error::new(ErrorKind::InvalidInput, Effect::None, driver.backend.name(), "release_after", problem);
+            return Err(error.with_advice(Advice::about(Remedy::Ttl, "use a shorter delay")).with_key(self.key()));
+        }
         self.stop_jobs(delay).await;
         let guarantees = driver.guarantees();
         match self.watch.take() {

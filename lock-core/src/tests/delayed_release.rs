@@ -196,6 +196,7 @@ async fn a_delay_of_zero_releases_and_one_above_the_maximum_is_refused() {
     let guard = acquire(&locks(&store), Lease::renewed(TTL)).await;
     let error = guard.release_after(Lease::MAX_TTL + ms(1)).await.unwrap_err();
     assert_eq!((error.kind(), error.key().map(LockKey::as_str)), (ErrorKind::InvalidInput, Some("k")));
+    assert!(error.to_string().ends_with("365 days; use a shorter delay"), "{error}");
     settle().await;
     assert!(!store.holds("k"), "the guard is gone");
     let guard = acquire(&locks(&store), Lease::renewed(TTL)).await;
