@@ -181,7 +181,7 @@ impl Lease {
     }
 
     /// Whether new claims should use another lease.
-    pub(crate) fn is_full(&self) -> bool {
+    pub(crate) fn has_many_tombstones(&self) -> bool {
         self.tombstones.load(Ordering::Relaxed) >= MAX_TOMBSTONES
     }
 

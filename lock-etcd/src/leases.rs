@@ -296,7 +296,7 @@ impl Leases {
     fn usable_session(&self, seconds: i64) -> Option<LeaseUse> {
         let table = self.table();
         let session = table.sessions.get(&seconds)?;
-        let usable = !session.is_lost() && !session.is_full() && !session.may_have_ended();
+        let usable = !session.is_lost() && !session.has_many_tombstones() && !session.may_have_ended();
         usable.then(|| LeaseUse::of(session))
     }
 

@@ -179,7 +179,7 @@ impl Kubernetes {
                     Some(Observation { record, .. }) if record.is_held_by(claim) => {
                         record.renewed(claim, Terms::held(ttl), token_for(&record, claim)?)
                     }
-                    Some(seen) => match seen.wait(*clock_margin) {
+                    Some(seen) => match seen.time_to_wait(*clock_margin) {
                         // The Lease could disappear while this claim holds it.
                         Duration::ZERO if seen.record.is_being_deleted() => {
                             let message = "the Lease is being deleted; wait, or remove its finalizers";

@@ -53,7 +53,7 @@ impl Observation {
 
     /// How long a candidate must still wait. The server's clock is used only until this client sees a write. So a wrong
     /// clock cannot mislead a candidate that has seen the holder renew.
-    pub(crate) fn wait(&self, clock_margin: Duration) -> Duration {
+    pub(crate) fn time_to_wait(&self, clock_margin: Duration) -> Duration {
         if self.record.holder().is_none() {
             return Duration::ZERO;
         }

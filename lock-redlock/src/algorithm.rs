@@ -163,7 +163,7 @@ impl Algorithm {
             (won.round.clone(), GrantId { round: won.number, token: grant.fencing_token })
         });
         let (tally, node_timeout) = self.release_all(&grant.claim, grant.ttl, "release", won, |woken| woken).await?;
-        grant.report_waiters(listeners::waiters(tally.yes.iter().copied()), 1);
+        grant.report_waiters(listeners::estimate_waiters(tally.yes.iter().copied()), 1);
         match tally.verdict {
             Verdict::Won if !is_lost => Ok(Release::Released),
             Verdict::Won | Verdict::Refused => Ok(Release::NotHeld),

@@ -50,12 +50,12 @@ impl<'a> Listeners<'a> {
 
     /// Subscribes on the first `needed` nodes of `holding`, which are the nodes that hold the lock. Waits for at most
     /// the node timeout until they confirm. A confirmation wakes its listener, like a message.
-    pub(crate) async fn join(&self, holding: Vec<usize>, waiters: u64) -> Result<&Self> {
+    pub(crate) async fn subscribe_on(&self, holding: Vec<usize>, waiters: u64) -> Result<&Self> {
         if waiters >= CROWD {
             self.needed.store(1, Ordering::Relaxed);
         }
         holding.into_iter().take(self.needed.load(Ordering::Relaxed)).for_each(|node| self.subscribe(node));
-        let confirmations = self.joined().map(|listener| {
+        let confirmations = self.subscriptions().map(|listener| {
             let woken = listener.woken();
             async {
                 if !is_proven(listener.proven_until()) {
@@ -71,11 +71,11 @@ impl<'a> Listeners<'a> {
     /// waiters only on the majority that answers first. It could miss this waiter's node, and then nobody steps back.
     pub(crate) fn leave_crowd(&self, waiters: u64) {
         if waiters < CROWD && self.needed.load(Ordering::Relaxed) == 1 {
-            self.join_all();
+            self.subscribe_on_all();
         }
     }
 
-    fn join_all(&self) {
+    fn subscribe_on_all(&self) {
         (0..self.nodes.len()).for_each(|node| self.subscribe(node));
     }
 
@@ -84,7 +84,7 @@ impl<'a> Listeners<'a> {
         self.has_woken.swap(false, Ordering::Relaxed)
     }
 
-    fn joined(&self) -> impl Iterator<Item = &Listener> {
+    fn subscriptions(&self) -> impl Iterator<Item = &Listener> {
         self.listeners.iter().filter_map(OnceLock::get)
     }
 
@@ -102,9 +102,9 @@ impl WakeSource for &Listeners<'_> {
     /// after the first message could fail, because the slower nodes may still hold the lock.
     fn woken(&self) -> impl Future<Output = ()> + Send {
         if !is_proven(self.proven_until()) {
-            self.join_all();
+            self.subscribe_on_all();
         }
-        let mut messages: FuturesUnordered<_> = self.joined().map(WakeSource::woken).collect();
+        let mut messages: FuturesUnordered<_> = self.subscriptions().map(WakeSource::woken).collect();
         let needed = majority(messages.len());
         async move {
             if messages.next().await.is_none() {
@@ -127,13 +127,13 @@ impl WakeSource for &Listeners<'_> {
     }
 
     fn releases(&self) -> u64 {
-        self.joined().map(WakeSource::releases).max().unwrap_or(0)
+        self.subscriptions().map(WakeSource::releases).max().unwrap_or(0)
     }
 }
 
 /// Estimates how many clients wait, from how many each node has `woken`. A crowd is spread over the nodes, so its
 /// counts are added. The sum is capped, because it counts a waiter once for each of its subscriptions.
-pub(crate) fn waiters(woken: impl Iterator<Item = u64> + Clone) -> u64 {
+pub(crate) fn estimate_waiters(woken: impl Iterator<Item = u64> + Clone) -> u64 {
     let most = woken.clone().max().unwrap_or(0);
     if most < CROWD { most } else { woken.sum::<u64>().min(2 * most) }
 }

@@ -117,7 +117,7 @@ impl Round {
         self.nodes[node] = Node::Answered(reply);
         if self.verdict.is_none() {
             self.decide(now);
-        } else if self.is_lost() && self.crossing.get(node) != Some(&true) {
+        } else if self.must_undo() && self.crossing.get(node) != Some(&true) {
             self.undo_at(node);
         }
     }
@@ -152,7 +152,7 @@ impl Round {
 
     /// Withdraws a won round whose grant is not returned to the caller: every vote is undone.
     pub(crate) fn revoke(&mut self) {
-        if !self.is_lost() {
+        if !self.must_undo() {
             self.released = true;
             self.undo_all();
         }
@@ -162,7 +162,7 @@ impl Round {
         let Some(verdict) = self.certain() else { return };
         let expired = self.valid_until.is_some_and(|end| end <= now);
         self.verdict = Some(if verdict == Verdict::Won && expired { Verdict::TooLate } else { verdict });
-        if self.is_lost() {
+        if self.must_undo() {
             self.undo_all();
         }
     }
@@ -194,7 +194,7 @@ impl Round {
         }
     }
 
-    fn is_lost(&self) -> bool {
+    fn must_undo(&self) -> bool {
         self.released || self.verdict.is_some_and(|verdict| verdict != Verdict::Won)
     }
 

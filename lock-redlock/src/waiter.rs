@@ -19,10 +19,10 @@ use crate::merge::Refusals;
 
 /// The longest random pause before a woken waiter tries, in round trips per waiter. A shorter pause splits the votes
 /// more often. A longer one helps the former holder to take the lock again, so fewer clients get a turn.
-const ROUNDS_PER_WAITER: u32 = 8;
+const ROUND_TRIPS_PER_WAITER: u32 = 8;
 
 /// The longest random pause after a split vote, in round trips. It can be short, because only a few waiters took part.
-const ROUNDS_AFTER_SPLIT: u32 = 4;
+const ROUND_TRIPS_AFTER_SPLIT: u32 = 4;
 
 /// A waiter is *overdue* once it has waited this long for each waiter of the lock. It then shortens its pause to fit
 /// into `STEP_BACK_GAP`. Short pauses cost requests, so a waiter among many becomes overdue later.
@@ -46,7 +46,7 @@ pub(crate) struct Waiter<'a> {
 }
 
 /// The state of a waiter whose nodes announce releases. A waiter that polls does not need it.
-struct Contender<'a> {
+struct SubscribedWaiter<'a> {
     waiter: &'a Waiter<'a>,
     listeners: &'a Listeners<'a>,
     last: Mutex<LastRound>,
@@ -57,7 +57,7 @@ struct LastRound {
     took: Duration,
     refusals: Refusals,
     /// Whether this is the round before the wait. The first `attempt` reports its refusal instead of asking again.
-    is_new: bool,
+    is_unreported: bool,
 }
 
 impl Waiter<'_> {
@@ -68,10 +68,13 @@ impl Waiter<'_> {
         if nodes.wake_up() == WakeUp::Push {
             let listeners =
                 &Listeners::new(nodes, options, nodes.timeout_for(options, ttl.given), entry.names.channel());
-            let last =
-                Mutex::new(LastRound { took: Duration::ZERO, refusals, is_new: stop.steps_back_for().is_none() });
-            let contender = Contender { waiter: &self, listeners, last, began_at: Moment::now() };
-            return wait::notified(stop, || contender.attempt(), || contender.listen()).await;
+            let last = Mutex::new(LastRound {
+                took: Duration::ZERO,
+                refusals,
+                is_unreported: stop.steps_back_for().is_none(),
+            });
+            let subscribed = SubscribedWaiter { waiter: &self, listeners, last, began_at: Moment::now() };
+            return wait::notified(stop, || subscribed.attempt(), || subscribed.listen()).await;
         }
         // Not `wait::poll`: after a split vote, the clients' pauses must differ by more than its jitter.
         loop {
@@ -88,13 +91,13 @@ impl Waiter<'_> {
     }
 }
 
-impl Contender<'_> {
+impl SubscribedWaiter<'_> {
     /// Runs rounds until this claim gets the lock, or finds that another claim has it.
     ///
     /// If other clients wait too, a woken waiter first pauses for a random time, and asks one node whether the lock is
     /// still free. It does the same after a split vote, which is a refused round that shows no holder with a majority.
     async fn attempt(&self) -> Result<Attempt> {
-        if std::mem::take(&mut self.last().is_new) {
+        if std::mem::take(&mut self.last().is_unreported) {
             return Ok(Attempt::Busy { remaining: None });
         }
         let Waiter { algorithm, claim, ttl, entry, stop } = *self.waiter;
@@ -104,7 +107,7 @@ impl Contender<'_> {
         let is_woken = self.listeners.take_woken() && !self.last().refusals.nodes.is_empty();
         let took = self.last().took;
         let mut pause = (is_woken && others > 0)
-            .then(|| took.saturating_mul(ROUNDS_PER_WAITER.saturating_mul(others.saturating_add(1))));
+            .then(|| took.saturating_mul(ROUND_TRIPS_PER_WAITER.saturating_mul(others.saturating_add(1))));
         let overdue_at = self.began_at.saturating_add(OVERDUE_AFTER.saturating_mul(others.saturating_add(1)));
         if is_woken && overdue_at.remaining().is_zero() {
             self.listeners.leave_crowd(self.last().refusals.waiters);
@@ -112,7 +115,7 @@ impl Contender<'_> {
         }
         loop {
             if let Some(longest) = pause
-                && !self.is_free_after(longest).await
+                && !self.may_be_free_after(longest).await
             {
                 // The vote on that node may come from a lost round, and its undo wakes nobody. So try again soon.
                 return Ok(Attempt::Busy { remaining: Some(algorithm.settings.options.retry_delay()) });
@@ -124,12 +127,12 @@ impl Contender<'_> {
             };
             let remaining = refusals.held.as_ref().map(|held| held.remaining);
             let took = Moment::now().saturating_duration_since(sent_at);
-            *self.last() = LastRound { took, refusals, is_new: false };
+            *self.last() = LastRound { took, refusals, is_unreported: false };
             if let Some(remaining) = remaining {
                 return Ok(Attempt::Busy { remaining });
             }
             stop.report_waiting();
-            pause = Some(took.saturating_mul(ROUNDS_AFTER_SPLIT));
+            pause = Some(took.saturating_mul(ROUND_TRIPS_AFTER_SPLIT));
         }
     }
 
@@ -145,11 +148,11 @@ impl Contender<'_> {
         }
         // All waiters prefer the first nodes of the list, so that these nodes can count most of the waiters.
         holding.sort_unstable();
-        self.listeners.join(holding, waiters).await
+        self.listeners.subscribe_on(holding, waiters).await
     }
 
     /// Pauses for a random time up to `longest`. Returns false if a random node then has a vote, or if `stop` fires.
-    async fn is_free_after(&self, longest: Duration) -> bool {
+    async fn may_be_free_after(&self, longest: Duration) -> bool {
         let Waiter { algorithm: Algorithm { nodes, settings }, ttl, entry, stop, .. } = *self.waiter;
         let pause = longest.mul_f64(fastrand::f64()).min(settings.options.retry_delay());
         tokio::select! {

@@ -196,15 +196,16 @@ impl Sessions {
     async fn join_ensemble(&self, options: &ZooKeeperOptions) -> Result<Arc<Session>, Failure> {
         let mut refused = Vec::new();
         loop {
-            let (made, digests) = (Moment::now(), self.logins().digests().len());
+            let (requested_at, digests) = (Moment::now(), self.logins().digests().len());
             let client = tokio::select! {
                 biased;
                 client = self.connect(&refused, options.connect_limit) => client?,
                 failure = self.dialer.refused_by_all() => return Err(failure),
             };
-            self.dialer.request_timeout.note_login(Moment::now().saturating_duration_since(made));
+            self.dialer.request_timeout.note_login(Moment::now().saturating_duration_since(requested_at));
             let watcher = client.state_watcher();
-            let start = |client| Session::start(client, watcher, made, digests, options, Arc::clone(&self.dialer));
+            let start =
+                |client| Session::start(client, watcher, requested_at, digests, options, Arc::clone(&self.dialer));
             if !self.servers().are_several() {
                 return Ok(start(client));
             }

@@ -6,7 +6,7 @@ use crate::{Result, lease};
 ///
 /// It has no defaults on purpose: the author of a backend decides every field. Create it with a struct literal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "the author of each backend must decide about a new field")]
+#[allow(clippy::exhaustive_structs, reason = "backends use a struct literal, so no field is added")]
 pub struct Guarantees {
     /// How reliably the lock excludes other holders.
     pub exclusion: Exclusion,

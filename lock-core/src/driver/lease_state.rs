@@ -374,7 +374,7 @@ impl LeaseState {
             rare.extensions.retain(|extension| extension.sent_with.is_some() || !extension.answer.is_closed());
         }
         let soon = now.saturating_add(early.of(self.ttl));
-        let due = self.is_extended() || (self.renewed && self.renew_at <= soon);
+        let due = self.has_pending_extension() || (self.renewed && self.renew_at <= soon);
         if (self.phase != Phase::Held && !self.renews_in_grace(now)) || self.renewing || !due {
             return None;
         }
@@ -550,7 +550,7 @@ impl LeaseState {
         if self.phase != Phase::Held {
             return Some(end);
         }
-        Some(match (self.renewing, !self.is_extended(), self.renewed) {
+        Some(match (self.renewing, !self.has_pending_extension(), self.renewed) {
             // Stay due during the renewal, so that a keeper that stalls meanwhile counts as late.
             (true, _, _) => end.min(now.saturating_add(STALL_TIMEOUT)),
             (false, true, false) => end,
@@ -559,7 +559,7 @@ impl LeaseState {
         })
     }
 
-    fn is_extended(&self) -> bool {
+    fn has_pending_extension(&self) -> bool {
         !self.extensions().is_empty()
     }
 

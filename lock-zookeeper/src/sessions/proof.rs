@@ -31,23 +31,23 @@ pub(crate) struct Proofs {
     timeout: Duration,
     /// When the creation of the session was requested. The leader creates the session itself, so no follower has to
     /// report it.
-    made: Moment,
+    requested_at: Moment,
     /// When the last answered write was sent.
     written: Moment,
     answered: VecDeque<Moment>,
 }
 
 impl Proofs {
-    /// The proofs of a session whose creation was requested at `made`.
-    pub(crate) const fn new(timeout: Duration, made: Moment) -> Self {
-        Self { timeout, made, written: made, answered: VecDeque::new() }
+    /// The proofs of a session whose creation was requested at `requested_at`.
+    pub(crate) const fn new(timeout: Duration, requested_at: Moment) -> Self {
+        Self { timeout, requested_at, written: requested_at, answered: VecDeque::new() }
     }
 
     /// Notes that a request sent at `sent_at` was answered. Answers may be noted in any order.
     pub(crate) fn record(&mut self, sent_at: Moment) {
         let min_gap = self.timeout / RESOLUTION;
         let at = self.answered.partition_point(|answered| *answered <= sent_at);
-        let before = at.checked_sub(1).map_or(self.made, |before| self.answered[before]);
+        let before = at.checked_sub(1).map_or(self.requested_at, |before| self.answered[before]);
         if sent_at.saturating_duration_since(before) < min_gap {
             return;
         }
@@ -78,7 +78,7 @@ impl Proofs {
     /// The ttl, counted from `sent_at`, that a write sent at that moment has proven. Zero if it proves nothing.
     pub(crate) fn ttl(&self, sent_at: Moment) -> Duration {
         let passed_on = |at: &&Moment| at.saturating_add(self.timeout / 4) <= sent_at;
-        let before = self.answered.iter().rev().find(passed_on).copied().unwrap_or(self.made);
+        let before = self.answered.iter().rev().find(passed_on).copied().unwrap_or(self.requested_at);
         // The driver allows for clock drift only over the ttl, which is at most half the timeout. This bound spans the
         // whole timeout, so it needs its own allowance.
         let end = before.saturating_add(self.timeout.saturating_sub(drift(self.timeout)));

@@ -142,12 +142,12 @@ impl Drop for SessionUse {
 }
 
 impl Session {
-    /// Starts the session of a client that began to connect at `made`. Create `watcher` before the servers vote, so
-    /// that it reports a reconnection during the vote.
+    /// Starts the session of a client that began to connect at `requested_at`. Create `watcher` before the servers
+    /// vote, so that it reports a reconnection during the vote.
     pub(super) fn start(
         client: Client,
         watcher: StateWatcher,
-        made: Moment,
+        requested_at: Moment,
         digests: usize,
         options: &ZooKeeperOptions,
         dialer: Arc<Dialer>,
@@ -166,7 +166,7 @@ impl Session {
             timeout,
             request_timeout: options.request_limit,
             has_adaptive_timeout: options.has_default_request_timeout(),
-            proofs: Mutex::new(Proofs::new(timeout, made)),
+            proofs: Mutex::new(Proofs::new(timeout, requested_at)),
             signal: Signal::new(),
             lists_nodes: AtomicBool::new(true),
             states: states.clone(),
