@@ -11,11 +11,13 @@ mod tasks;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::{self, Display};
 use std::io;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::join_all;
+use lock_core::backend::Backend;
 use lock_core::{ErrorKind, Lease, Lock, LockKey, Locks, Mode, Moment, Options, Owner};
 use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
@@ -96,8 +98,14 @@ struct Client {
 }
 
 impl Run {
-    /// Connects the clients.
-    pub(super) async fn new(case: Case, target: Arc<dyn Target>, rival: Locks, scripts: &Scripts) -> io::Result<Self> {
+    /// Connects the clients. No other run starts while `turn` is locked.
+    pub(super) async fn new(
+        case: Case,
+        target: Arc<dyn Target>,
+        rival: Locks,
+        scripts: &Scripts,
+        turn: &tokio::sync::Mutex<()>,
+    ) -> io::Result<Self> {
         // A lease must be long enough to survive a planned event.
         let ttl = Duration::from_secs(if case.events().next().is_some() { 4 } else { 2 });
         let ttl = ttl.max(rival.backend().guarantees().min_ttl);
@@ -106,15 +114,7 @@ impl Run {
         let retry_period = if case.plot.outlasts_retry_period() { ttl } else { RETRY_PERIOD };
         let mut clients = BTreeMap::new();
         for (&name, proxies) in &network.proxies {
-            let deadline = Moment::now().saturating_add(STEP_TIMEOUT);
-            let backend = loop {
-                match target.connect(network.addrs(name), ttl / 4).await {
-                    // The request timeout is short for a machine that starts many runs.
-                    Err(error) if error.kind() == ErrorKind::Unavailable && Moment::now() < deadline => {}
-                    backend => break backend.map_err(io::Error::other)?,
-                }
-                sleep(PAUSE).await;
-            };
+            let backend = connect(&*target, &network.addrs(name), ttl / 4, turn).await?;
             reserve_ports(proxies, &backend);
             let locks =
                 Locks::with_options(backend, Options::new().with_label(name).with_unavailable_after(retry_period));
@@ -347,6 +347,28 @@ impl Run {
 
     fn second(&self) -> &Checks {
         self.others.first().expect("a plot with a set or a job has a second key")
+    }
+}
+
+/// Connects one client. Its request timeout is short, so an overloaded machine may miss it. The client then keeps the
+/// `turn` while it retries, so that the load falls: no run starts, and no other client retries.
+async fn connect(
+    target: &dyn Target,
+    at: &[SocketAddr],
+    request_timeout: Duration,
+    turn: &tokio::sync::Mutex<()>,
+) -> io::Result<Arc<dyn Backend>> {
+    match target.connect(at.to_vec(), request_timeout).await {
+        Err(error) if error.kind() == ErrorKind::Unavailable => {}
+        backend => return backend.map_err(io::Error::other),
+    }
+    let _turn = turn.lock().await;
+    let deadline = Moment::now().saturating_add(STEP_TIMEOUT);
+    loop {
+        match target.connect(at.to_vec(), request_timeout).await {
+            Err(error) if error.kind() == ErrorKind::Unavailable && Moment::now() < deadline => sleep(PAUSE).await,
+            backend => return backend.map_err(io::Error::other),
+        }
     }
 }
 

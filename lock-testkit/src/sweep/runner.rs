@@ -25,7 +25,7 @@ pub(super) struct Runner {
     pub(super) scripts: Scripts,
     rival: Locks,
     proxies: Vec<Proxy>,
-    /// Locked by the run that starts next.
+    /// Locked by the run that starts next, or by one that cannot connect.
     turn: Mutex<()>,
 }
 
@@ -112,7 +112,7 @@ impl Runner {
         let turn = self.turn.lock().await;
         idle_core().await?;
         drop(turn);
-        Run::new(case, Arc::clone(&self.target), self.rival.clone(), &self.scripts).await.map(Arc::new)
+        Run::new(case, Arc::clone(&self.target), self.rival.clone(), &self.scripts, &self.turn).await.map(Arc::new)
     }
 }
 

@@ -1,13 +1,15 @@
 //! The aimed sweep finds nothing in the sound strategies, and the sweep finds the flaws of others.
 
+use std::collections::HashSet;
 use std::fmt::Debug;
 use std::io::ErrorKind;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::TryStreamExt;
 use futures_util::future::join_all;
 use lock_core::backend::{Claim, Grant, Stop, async_trait};
-use lock_core::{Error, Mode, Release, Result};
+use lock_core::{Effect, Error, Mode, Release, Result};
 use lock_lab::mutation;
 use lock_lab::named;
 use lock_lab::sweep::{self, Subject};
@@ -164,6 +166,40 @@ async fn a_store_plays_no_plot_whose_record_or_mode_it_lacks() {
         let error = Sweep::repeat(Arc::clone(&target), plot.parse().unwrap()).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::InvalidInput, "{error}");
     }
+}
+
+/// On an overloaded machine, clients that all retried at once would keep each other from connecting.
+#[tokio::test(flavor = "multi_thread")]
+async fn clients_that_cannot_connect_retry_one_at_a_time() {
+    static REFUSED: Mutex<Option<HashSet<u16>>> = Mutex::const_new(None);
+    static RETRYING: Mutex<()> = Mutex::const_new(());
+
+    let server = RedisServer::start().unwrap();
+    let target =
+        on_servers(Protocol::Redis, vec![server.addr()], async |at: Vec<std::net::SocketAddr>, request_limit| {
+            // The rival connects first, and only once. Each other client fails at its first attempt.
+            let is_refused = REFUSED.lock().await.as_mut().map(|ports| ports.insert(at[0].port()));
+            if is_refused == Some(true) {
+                return Err(Error::new(
+                    lock_core::ErrorKind::Unavailable,
+                    Effect::None,
+                    "busy",
+                    "connect",
+                    "no answer",
+                ));
+            }
+            let _alone = RETRYING.try_lock().expect("no other client retries");
+            // Longer than the pause between the starts of two runs.
+            tokio::time::sleep(Duration::from_millis(600)).await;
+            let endpoint = Endpoint::new(vec![format!("redis://{}", at[0])], &lock_memory::Memory::new());
+            let backend = named::one("redis-token").unwrap().backend(&Endpoint { request_limit, ..endpoint }).await?;
+            REFUSED.lock().await.get_or_insert_default().remove(&at[0].port());
+            Ok(backend)
+        });
+    let mut sweep = sweep::quick();
+    (sweep.plot, sweep.disturbances) = (Some("free".to_owned()), &["cut", "lost", "reply-lost"]);
+    let report = sweep.run(target).await.unwrap();
+    assert!(report.runs[0] > 1 && report.failures.is_empty(), "{report:?}");
 }
 
 /// In `permits` only the rival is a writer.
