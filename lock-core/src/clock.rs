@@ -8,9 +8,9 @@ pub(crate) const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 /// An instant on a clock that also counts the time during which the machine is suspended.
 ///
-/// It is tokio's clock plus the time of suspends, so it still works with tokio's paused time in tests. That time is
-/// read from the system on Linux, Android and Apple's systems. Elsewhere it is taken as zero, so there the clock counts
-/// suspends only if `std::time::Instant` does, as on Windows.
+/// It is tokio's clock plus the time spent suspended, so it still works with tokio's paused time in tests. The time
+/// spent suspended is read from the system on Linux, Android and Apple's systems. Elsewhere it is taken as zero, so
+/// there the clock counts suspends only if `std::time::Instant` does, as on Windows.
 ///
 /// Its range is about 290 years.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -154,8 +154,8 @@ fn retry<T>(
     attempt: impl Fn(Option<State>, Time) -> Result<Step<T>>,
 ) -> Result<T> {
     for _ in 0..ATTEMPTS {
-        // List first, and then read the clock. A date from before the listing could be below a token that a clean-up
-        // has removed since.
+        // List first, and then read the clock. A new token comes from the date, and a date from before the listing
+        // could be lower than a token that a clean-up has since removed.
         let state = entry.state()?;
         if let Step::Done(answer) = attempt(state, directory.clock.now()?)? {
             return Ok(answer);

@@ -41,7 +41,8 @@ impl State {
         let version = name.split_once('.').and_then(|(version, _)| version.strip_prefix('v')?.parse::<u32>().ok());
         if let Some(version) = version.filter(|version| *version != VERSION) {
             let message = format!(
-                "the lock in `{}` has format {version}, but this program knows only format {VERSION}; update it",
+                "the lock in `{}` has format {version}, but this program knows only format {VERSION}; update this \
+                 program",
                 directory.display()
             );
             return Err(Failure::new(ErrorKind::Backend, message));

@@ -9,7 +9,7 @@ use crate::lease::statements::Statements;
 use crate::lease::upkeep::Upkeep;
 use crate::lease::{Lease, NAME};
 
-/// The statement that acquires a lock. The benchmarks run these three directly, to measure the library's overhead.
+/// The statement that acquires a lock. The benchmarks run the statements directly, to measure the library's overhead.
 pub const ACQUIRE: &str = include_str!("sql/acquire.sql");
 /// The statement that renews leases.
 pub const RENEW: &str = include_str!("sql/renew.sql");
@@ -32,7 +32,7 @@ pub fn with_statements(mut lease: Lease, change: impl FnMut(&str) -> String) -> 
     lease
 }
 
-/// Replaces the fixed request timeout of `Advisory`, which a test on a busy machine could reach.
+/// Gives `Advisory` a fixed request timeout in place of its default, which a test on a busy machine could reach.
 #[must_use]
 pub fn with_request_limit(advisory: Advisory, limit: Duration) -> Advisory {
     advisory.with_request_limit(limit)

@@ -71,7 +71,8 @@ pub(crate) fn prefix_fault(prefix: &str) -> Option<&'static str> {
     let plain = |byte: u8| {
         byte == b'/' || byte == b'%' || byte == b'.' || byte.is_ascii_alphanumeric() || PLAIN.contains(&byte)
     };
-    (!segments.bytes().all(plain)).then_some("it has characters other than letters, digits and `-_~:@+=,;!%.`")
+    (!segments.bytes().all(plain))
+        .then_some("it has characters other than letters, digits and `-_~:@+=,;!%.`; remove them")
 }
 
 /// The parent of a path, and its last segment.

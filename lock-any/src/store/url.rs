@@ -171,7 +171,7 @@ impl Url {
             let name = decoded(input::clean(name))?.to_ascii_lowercase();
             let value = match (&*name, self.scheme) {
                 _ if is_login(&name) => value,
-                // On these stores, no existing lock has such characters around its prefix, so cleaning is safe.
+                // On these stores, no existing lock has a prefix that cleaning would change, so cleaning is safe.
                 ("prefix", Scheme::Local | Scheme::Postgres | Scheme::ZooKeeper) => input::clean(value),
                 ("prefix", _) => as_written("the prefix", input::without_line_end(value)),
                 ("schema", _) => as_written("the schema", value),

@@ -46,7 +46,7 @@ impl Report {
         self.next_check = Instant::now() + CHECK_INTERVAL;
     }
 
-    /// Whether `found` is another grant of `key` than the first one that the waiter has seen.
+    /// Whether the grant of `key` in `found` differs from the first one that the waiter saw.
     pub(super) fn has_changed_hands(&self, key: &LockKey, found: &Inspection) -> bool {
         // A group keeps the lock while its members change, so that is not a hand-over.
         self.first_seen.get(key).is_some_and(|first| first.holders.is_none() && !found.has_grant_of(first))

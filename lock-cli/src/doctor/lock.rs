@@ -87,7 +87,7 @@ async fn measure(backend: &Arc<dyn Backend>, key: &LockKey) -> Result<Finding, E
     })
 }
 
-/// Formats a time with two or three digits, because further digits are noise.
+/// Formats a time with few digits, because further ones are noise.
 fn rounded(time: Duration) -> String {
     match time.as_micros() {
         micros @ 0..1_000 => format!("{micros}us"),

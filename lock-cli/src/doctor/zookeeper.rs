@@ -12,8 +12,8 @@ use lock_zookeeper::ZooKeeperOptions;
 
 use super::finding::Finding;
 
-/// This many nodes get a note. If they are the paths of locks, their list has about 2 MB, which is more than a Java
-/// client reads.
+/// The report has a note if there are at least this many nodes. A list of that many lock paths takes about 2 MB, which
+/// is more than a Java client accepts.
 const MANY_NODES: u64 = 100_000;
 
 /// How the answer of a working server begins.

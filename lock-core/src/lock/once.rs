@@ -111,9 +111,9 @@ impl Once {
     ///
     /// # Errors
     ///
-    /// As for [`is_recorded`](Once::is_recorded) and [`Lock::run`], which cancels `body` if the lock is lost. Call it
-    /// again after `Unavailable` or `Lost`, unless you can rely on another machine. That call skips the run if
-    /// `body` had succeeded and was recorded before the loss was noticed.
+    /// As for [`is_recorded`](Once::is_recorded) and [`Lock::run`], which cancels `body` if the lock is lost. Call
+    /// `at_least_once` again after `Unavailable` or `Lost`, unless you can rely on another machine. That call skips
+    /// the run if `body` had succeeded and was recorded before the loss was noticed.
     ///
     /// # Panics
     ///

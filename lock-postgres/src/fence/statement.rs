@@ -84,7 +84,7 @@ impl FenceStatement {
             Err(state) => Some((state.downcast().ok()?, id(&grant.claim))),
         });
         let Some(((function, claim), token)) = holder.zip(grant.fencing_token) else {
-            let message = "this lock is not kept by `lock_postgres::Lease`; only its locks are in the database";
+            let message = "this lock is not in the database; acquire it with `lock_postgres::Lease`";
             return Err(refusal(ErrorKind::InvalidInput, message));
         };
         if !matches!(grant.claim.mode, Mode::Exclusive | Mode::Shared) {

@@ -38,11 +38,11 @@ const NAME: &str = "redis-fair";
 ///
 /// Each [`Locks`](lock_core::Locks) puts one task at a time into the queue for an exclusive lock.
 ///
-/// A lock that is handed over is kept for at most half a heartbeat. The message only wakes the waiter, which confirms
-/// the hand-over with a request. Its lease counts from that request, and has its whole ttl.
+/// A hand-over reserves the lock for at most half a heartbeat. The message only wakes the waiter, which confirms the
+/// hand-over with a request. Its lease counts from that request, and has its whole ttl.
 ///
-/// Without permissions for the channels, and over a pool or a manager without pub/sub, waiters poll. They are served in
-/// order, too.
+/// Waiters poll if they lack permissions for the channels, or if they use a pool or a manager without pub/sub. They are
+/// still served in order.
 ///
 /// # Shared locks and semaphores
 ///

@@ -103,7 +103,7 @@ impl Server {
         };
         let mut numbers = version.split(['.', '-']).map(str::parse);
         let (Some(Ok(major)), Some(Ok(minor))) = (numbers.next(), numbers.next()) else {
-            return Err(format!("the version `{version}` is not understood"));
+            return Err(format!("cannot read the version `{version}`; check that the server is 6.0 or newer"));
         };
         let (found, meaning) = (format!("{name} {version}"), "locks need 6.0 or newer");
         Ok(if (major, minor) < MIN_VERSION {
@@ -272,7 +272,11 @@ impl Info {
     /// The value of a field, if it is one of those whose meaning we know.
     fn one_of(&self, names: &[&str], values: &[&str]) -> Known<&str> {
         let value = self.field(names)?;
-        if values.contains(&value) { Ok(value) } else { Err(format!("`{}:{value}` is not understood", names[0])) }
+        if values.contains(&value) {
+            Ok(value)
+        } else {
+            Err(format!("INFO reports the unknown value `{}:{value}`; look it up in the server's manual", names[0]))
+        }
     }
 
     /// How many keys a database has. An empty one has no line.

@@ -1,4 +1,4 @@
-//! Decides when to reconnect because a server keeps refusing requests, whatever the error is.
+//! Decides when to reconnect because a server keeps refusing requests. The caller decides which errors count.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
