@@ -30,7 +30,7 @@ pub(crate) enum Failure {
     LeaseUnproven,
     /// The leader that answered the keep-alive has been replaced, and the new leader may not know of the restarted ttl.
     LeaderChanged,
-    /// A later renewal has asked for a longer ttl, so this one must not move the key to its shorter lease.
+    /// A newer renewal moves the key to another lease, so this one must leave the key alone.
     Overtaken,
     /// The server's answer does not have the form that the request expects.
     UnexpectedAnswer(&'static str),
@@ -198,8 +198,8 @@ impl Failure {
                 "try again",
             ),
             Self::Overtaken => Diagnosis::outage(
-                Effect::None,
-                "a renewal with a longer ttl has overtaken this one".to_owned(),
+                Effect::Unknown,
+                "a newer renewal has overtaken this one".to_owned(),
                 "rely on the answer to that renewal",
             ),
             Self::UnexpectedAnswer(message) => Diagnosis::new(

@@ -250,7 +250,9 @@ impl Holders<'_> {
     async fn renew(self) -> Vec<IndexedRenewal> {
         match self.leases.keep_alive_soon(&self.lease).await {
             Ok(()) => self.verify_all(&self.items).await,
-            Err(Failure::LeaseGone | Failure::LeaseUnproven) => self.items.iter().map(BatchItem::lost).collect(),
+            Err(Failure::LeaseGone | Failure::LeaseUnproven) => {
+                self.items.iter().map(|item| item.lease_ended(&self.lease)).collect()
+            }
             Err(failure) => renewal::fail_all(&self.items, failure),
         }
     }

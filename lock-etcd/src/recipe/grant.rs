@@ -44,14 +44,24 @@ struct Attachment {
     subscriptions: Vec<LossSubscription>,
     /// The revision at which the key was attached to this lease.
     modified: i64,
+    /// The only move that may still change this.
+    newest_move: MoveNumber,
 }
+
+/// Orders the moves of one grant. They overlap if a keeper has stalled, because it later finishes its calls.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct MoveNumber(u64);
 
 impl GrantState {
     fn new(claim: ClaimId, key: String, revision: i64, used: LeaseUse, claim_key: ClaimKey) -> Self {
         let signal = LossSignal::new();
         let lease = Arc::clone(&used);
-        let attachment =
-            Attachment { lease, subscriptions: vec![LossSubscription::new(used, &signal)], modified: revision };
+        let attachment = Attachment {
+            lease,
+            subscriptions: vec![LossSubscription::new(used, &signal)],
+            modified: revision,
+            newest_move: MoveNumber::default(),
+        };
         Self { claim, key, revision, signal, claim_key, attachment: Mutex::new(attachment) }
     }
 
@@ -78,37 +88,56 @@ impl GrantState {
         attachment.subscriptions.iter().map(|known| known.used.seconds).fold(attachment.lease.seconds, i64::max)
     }
 
+    /// Begins a move, which overtakes all earlier ones.
+    pub(crate) fn begin_move(&self) -> MoveNumber {
+        let mut attachment = self.attachment();
+        attachment.newest_move.0 += 1;
+        attachment.newest_move
+    }
+
+    /// Fails if this move has been overtaken.
+    pub(crate) fn check_move(&self, number: MoveNumber) -> Result<(), Failure> {
+        self.attachment_for(number).map(drop)
+    }
+
     /// Notes that a request is about to move the key to another lease, and that its reply may be lost. Returns whether
     /// the grant did not use that lease yet.
-    pub(crate) fn note_possible_move(&self, used: &LeaseUse) -> bool {
+    pub(crate) fn note_possible_move(&self, number: MoveNumber, used: &LeaseUse) -> Result<bool, Failure> {
         let subscriptions = LossSubscription::new(LeaseUse::of(used), &self.signal);
-        let mut attachment = self.attachment();
+        let mut attachment = self.attachment_for(number)?;
         let is_new = attachment.subscriptions.iter().all(|known| known.used.id != used.id);
         if is_new {
             attachment.subscriptions.push(subscriptions);
         }
-        is_new
+        Ok(is_new)
     }
 
-    /// Reverts the last [`note_possible_move`](Self::note_possible_move), because the request had no effect.
-    pub(crate) fn revert_possible_move(&self, used: &LeaseUse) {
-        let subscriptions: Vec<_> =
-            self.attachment().subscriptions.extract_if(.., |known| known.used.id == used.id).collect();
-        drop(subscriptions);
+    /// Reverts [`note_possible_move`](Self::note_possible_move), because the request had no effect. An overtaken move
+    /// reverts nothing, because the newer one may use the same lease.
+    pub(crate) fn revert_possible_move(&self, number: MoveNumber, used: &LeaseUse) {
+        let Ok(mut attachment) = self.attachment_for(number) else { return };
+        let _dropped_outside_the_lock: Vec<_> =
+            attachment.subscriptions.extract_if(.., |known| known.used.id == used.id).collect();
+        drop(attachment);
     }
 
     /// Notes that the key has moved to another lease.
-    pub(crate) fn note_move(&self, used: LeaseUse, modified: i64) {
+    pub(crate) fn note_move(&self, number: MoveNumber, used: LeaseUse, modified: i64) -> Result<(), Failure> {
         let lease = Arc::clone(&used);
         let subscriptions = vec![LossSubscription::new(used, &self.signal)];
-        let old = std::mem::replace(&mut *self.attachment(), Attachment { lease, subscriptions, modified });
-        drop(old);
+        let new = Attachment { lease, subscriptions, modified, newest_move: number };
+        let _dropped_outside_the_lock = std::mem::replace(&mut *self.attachment_for(number)?, new);
+        Ok(())
     }
 
     /// Ends this grant's use of its leases, because the holder has stopped or has lost the lock.
     pub(crate) fn stop_using_leases(&self) {
         let subscriptions = std::mem::take(&mut self.attachment().subscriptions);
         drop(subscriptions);
+    }
+
+    fn attachment_for(&self, number: MoveNumber) -> Result<MutexGuard<'_, Attachment>, Failure> {
+        Some(self.attachment()).filter(|attachment| attachment.newest_move == number).ok_or(Failure::Overtaken)
     }
 
     fn attachment(&self) -> MutexGuard<'_, Attachment> {
@@ -147,7 +176,7 @@ mod tests {
     fn a_grant_that_moved_is_notified_only_by_its_new_lease() {
         let (old, new) = (lease(1), lease(2));
         let grant = grant(&old);
-        grant.note_move(LeaseUse::of(&new), 9);
+        grant.note_move(grant.begin_move(), LeaseUse::of(&new), 9).unwrap();
         old.mark_lost();
         assert!(!grant.signal.is_fired());
         new.mark_lost();
@@ -159,10 +188,24 @@ mod tests {
         let (old, new) = (lease(1), lease(2));
         let grant = grant(&old);
         assert!(old.is_used());
-        grant.note_move(LeaseUse::of(&new), 9);
+        grant.note_move(grant.begin_move(), LeaseUse::of(&new), 9).unwrap();
         assert!(!old.is_used() && new.is_used());
         grant.stop_using_leases();
         assert!(!new.is_used());
+    }
+
+    #[test]
+    fn an_overtaken_move_changes_nothing() {
+        let (new, other) = (lease(2), lease(3));
+        let grant = grant(&lease(1));
+        let overtaken = grant.begin_move();
+        assert!(grant.note_possible_move(overtaken, &LeaseUse::of(&new)).unwrap());
+        grant.note_move(grant.begin_move(), LeaseUse::of(&new), 9).unwrap();
+
+        grant.revert_possible_move(overtaken, &LeaseUse::of(&new));
+        grant.note_possible_move(overtaken, &LeaseUse::of(&other)).unwrap_err();
+        grant.note_move(overtaken, LeaseUse::of(&other), 8).unwrap_err();
+        assert_eq!((grant.lease().id, grant.modified(), new.is_used(), other.is_used()), (2, 9, true, false));
     }
 
     #[test]

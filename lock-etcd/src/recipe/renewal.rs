@@ -9,6 +9,7 @@ use lock_core::backend::{Renew, Renewal};
 use lock_core::{Effect, Error, ErrorKind, LockKey, Moment, Result};
 
 use super::answer::{read_answer, revision};
+use super::grant::MoveNumber;
 use super::{GrantState, Holders};
 use crate::error::{Failure, NAME, explain};
 use crate::guarantees::whole_seconds;
@@ -40,9 +41,13 @@ pub(crate) async fn renew(leases: &Arc<Leases>, batch: &[Renew<'_>]) -> Vec<Resu
         let keeps_lease =
             if renew.last { lease.id == fixed_lease_id(state.claim, seconds) } else { renew.ttl <= lease.granted };
         if keeps_lease {
+            if renew.last {
+                // No earlier move may take the key away from this lease.
+                state.begin_move();
+            }
             kept.entry(lease.id).or_insert_with(|| Holders { leases, lease, items: Vec::new() }).items.push(item);
         } else {
-            moved.push(Move { leases, item, old: lease, seconds, last: renew.last }.run());
+            moved.push(Move { leases, item, number: state.begin_move(), old: lease, seconds, last: renew.last }.run());
         }
     }
     let kept = join_all(kept.into_values().map(Holders::renew));
@@ -62,6 +67,15 @@ pub(super) struct BatchItem<'a> {
 impl BatchItem<'_> {
     pub(super) fn answer(&self, renewal: Result<Renewal>) -> IndexedRenewal {
         (self.index, renewal.map_err(|error| error.with_key(self.key)))
+    }
+
+    /// Answers that `lease` has ended. The lock is lost, unless a newer renewal has moved its key to another lease.
+    pub(super) fn lease_ended(&self, lease: &Lease) -> IndexedRenewal {
+        if self.state.lease().id == lease.id {
+            self.lost()
+        } else {
+            self.answer(Err(explain(Failure::Overtaken, "renew")))
+        }
     }
 
     /// Ends the grant's use of its leases, and answers that the lock is lost.
@@ -84,6 +98,7 @@ pub(super) fn fail_all(items: &[BatchItem<'_>], failure: Failure) -> Vec<Indexed
 struct Move<'a> {
     leases: &'a Arc<Leases>,
     item: BatchItem<'a>,
+    number: MoveNumber,
     /// The lease that the key had when the renewal began.
     old: Arc<Lease>,
     seconds: i64,
@@ -108,7 +123,7 @@ impl Move<'_> {
 
     /// Attaches the key to its new lease; none if the key is gone.
     async fn attach(&self) -> Result<Option<Renewal>, Failure> {
-        let Self { leases, item: BatchItem { state, .. }, seconds, last, .. } = *self;
+        let Self { leases, item: BatchItem { state, .. }, number, seconds, last, .. } = *self;
         let started = Moment::now();
         let new = if self.old.is_session && !last {
             leases.session(seconds).await?
@@ -120,19 +135,13 @@ impl Move<'_> {
             // the new lease must be proven to have its full ttl before the move.
             leases.restart(&new).await?;
         }
-        let is_first = state.note_possible_move(&new);
+        let is_first = state.note_possible_move(number, &new)?;
         let mut modified = state.modified();
         // If an earlier move of unknown outcome was applied, the first try reads its revision, and the second try uses
         // it.
         for _ in 0..2 {
-            // An extension may have overtaken this call. If it is sent only after this check, the comparison with
-            // `modified` keeps this move from being applied after it.
-            if !last && state.longest_seconds() > seconds {
-                if is_first {
-                    state.revert_possible_move(&new);
-                }
-                return Err(Failure::Overtaken);
-            }
+            // If a newer move begins after this check, the comparison with `modified` keeps this one from following it.
+            state.check_move(number)?;
             // Nobody watches the lease after the last renewal.
             let puts_marker = !last && !new.is_marked();
             let putting = leases.endpoints.txn(|| {
@@ -150,7 +159,7 @@ impl Move<'_> {
             let answer = match putting.await {
                 Err(full) if full.is_full() => {
                     if let Some(modified) = self.attached_at(&new).await.map_err(Failure::after_write)? {
-                        return Ok(Some(self.finish(new, modified).await));
+                        return self.finish(new, modified).await.map(Some);
                     }
                     Err(full)
                 }
@@ -158,14 +167,14 @@ impl Move<'_> {
             };
             let answer = answer.inspect_err(|failure| {
                 if is_first && failure.had_no_effect() {
-                    state.revert_possible_move(&new);
+                    state.revert_possible_move(number, &new);
                 }
             })?;
             if answer.succeeded() {
                 if puts_marker {
                     new.set_marked();
                 }
-                return Ok(Some(self.finish(new, revision(&answer)?).await));
+                return self.finish(new, revision(&answer)?).await.map(Some);
             }
             let found = answer.op_responses().into_iter().find_map(read_answer);
             let found = found.as_ref().and_then(|read| read.kvs().first());
@@ -185,10 +194,10 @@ impl Move<'_> {
         Ok(found.map(KeyValue::mod_revision))
     }
 
-    async fn finish(&self, new: LeaseUse, modified: i64) -> Renewal {
+    async fn finish(&self, new: LeaseUse, modified: i64) -> Result<Renewal, Failure> {
         let renewal = Renewal::new(new.alive_since(), new.granted);
-        self.item.state.note_move(new, modified);
+        self.item.state.note_move(self.number, new, modified)?;
         self.leases.revoke_fixed(&self.old).await;
-        renewal
+        Ok(renewal)
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use futures_util::future::join_all;
 use lock_core::backend::{Backend, Renew, Stop};
 use lock_core::{Effect, ErrorKind, Lease, Locks, LossReason, Moment, Options, Release};
 use lock_testkit::fault::{Proxy, Request};
@@ -224,23 +225,48 @@ async fn an_extension_with_a_lost_reply_does_not_shorten_the_lock() {
 
 /// A keeper that has stalled is replaced, and later finishes the renewal that it has begun.
 #[tokio::test]
-async fn an_overtaken_extension_does_not_shorten_the_lock() {
+async fn an_overtaken_extension_leaves_the_key_on_the_newer_lease() {
     let cluster = one();
-    let etcd = etcd(&cluster).await;
+    let (etcd, admin) = (etcd(&cluster).await, admin(&cluster).await);
     // Otherwise the stalled call would begin to create this session, and the other call would wait for it.
     let _session = acquire(&etcd, &renewed_claim("other", secs(1_200))).await;
-    for claim in [renewed_claim("a", secs(600)), fixed_claim("b", secs(600))] {
-        let held = acquire(&etcd, &claim).await;
-        let shorter = [Renew::new(&held, secs(1_200))];
-        let mut stalled = etcd.renew(&shorter);
+    let cases = [
+        (renewed_claim("a", secs(600)), Renew::new as fn(_, _) -> _, 3_600),
+        (fixed_claim("b", secs(600)), Renew::new, 3_600),
+        (renewed_claim("c", secs(600)), Renew::last, 900),
+        (fixed_claim("d", secs(600)), Renew::last, 600),
+    ];
+    let grants = join_all(cases.iter().map(|(claim, ..)| acquire(&etcd, claim))).await;
+    for (held, (claim, newer, seconds)) in grants.iter().zip(&cases) {
+        let extension = [Renew::new(held, secs(1_200))];
+        let mut stalled = etcd.renew(&extension);
         assert!((&mut stalled).now_or_never().is_none());
-        etcd.renew(&[Renew::new(&held, secs(3_600))]).await.remove(0).unwrap();
+        etcd.renew(&[newer(held, secs(*seconds))]).await.remove(0).unwrap();
+        let prefix = format!("hasp/{}/", claim.key);
+        let before = keys(&admin, &prefix).await;
 
         let answer = stalled.await.remove(0);
-        let remaining = etcd.inspect(&claim.key).await.unwrap().remaining.unwrap();
-        assert!(remaining > secs(1_200), "{remaining:?} are left after {answer:?}");
+        assert_eq!(keys(&admin, &prefix).await, before, "{answer:?}");
         assert_eq!(answer.unwrap_err().kind(), ErrorKind::Unavailable);
     }
+}
+
+/// The extension revokes the lease that the stalled call is about to keep alive.
+#[tokio::test]
+async fn an_overtaken_renewal_reports_no_loss() {
+    let cluster = one();
+    let proxy = Proxy::start_etcd(cluster.member(0).addr()).unwrap();
+    let etcd = etcd_at(url(&proxy)).await;
+    let held = acquire(&etcd, &fixed_claim("a", secs(600))).await;
+    let late = proxy.when(Request::command("LeaseKeepAlive")).hold_request();
+    let (renewal, extension) = ([Renew::new(&held, held.ttl)], [Renew::new(&held, secs(1_200))]);
+    let (mut overtaken, ()) = tokio::join!(etcd.renew(&renewal), async {
+        late.seen().await;
+        etcd.renew(&extension).await.remove(0).unwrap();
+        late.release();
+    });
+    assert_eq!(overtaken.remove(0).unwrap_err().kind(), ErrorKind::Unavailable);
+    assert!(!held.loss.as_ref().unwrap().is_fired());
 }
 
 /// Each check proves its own keep-alive. A keep-alive of another renewal that is in flight does not make it fail.
@@ -255,7 +281,7 @@ async fn concurrent_renewals_do_not_disturb_each_other() {
             tokio::time::sleep(Duration::from_millis(number)).await;
         }
     });
-    futures_util::future::join_all(renewals).await;
+    join_all(renewals).await;
 }
 
 /// The lease was created, but the reply was lost. The claim comes again with a lease of the same id.
