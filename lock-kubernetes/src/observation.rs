@@ -44,7 +44,7 @@ impl Observation {
     /// overtaken by an extension, on which the holder relies.
     pub(crate) fn renewed(&self, claim: &Claim, mut terms: Terms, token: FencingToken) -> Lease {
         if !terms.is_released {
-            let remaining = self.remaining();
+            let remaining = self.remaining().min(self.record.ttl_in_terms().unwrap_or_default());
             let seconds = remaining.as_secs() + u64::from(remaining.subsec_nanos() > 0);
             terms.ttl = terms.ttl.max(Duration::from_secs(seconds));
         }

@@ -85,7 +85,12 @@ impl Record {
 
     /// The holder's ttl.
     pub(crate) fn ttl(&self) -> Duration {
-        self.terms().map_or_else(|| self.ttl_in_spec(), |(_, terms)| terms.ttl)
+        self.ttl_in_terms().unwrap_or_else(|| self.ttl_in_spec())
+    }
+
+    /// The ttl that a Hasp client has written. The one in the spec may come from another program.
+    pub(crate) fn ttl_in_terms(&self) -> Option<Duration> {
+        self.terms().map(|(_, terms)| terms.ttl)
     }
 
     /// The ttl that the holder may rely on. An admission webhook may have shortened the ttl in the spec, which other

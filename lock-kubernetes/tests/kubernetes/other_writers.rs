@@ -61,6 +61,17 @@ async fn an_applied_manifest_does_not_prolong_a_lease() {
 }
 
 #[tokio::test]
+async fn a_renewal_replaces_a_longer_ttl_of_another_program() {
+    let namespace = Namespace::new();
+    let backend = namespace.connect().await;
+    let grant = acquire(&backend, &fixed_claim("a", LONG)).await;
+    namespace
+        .patch("a", &json!({ "metadata": { "annotations": null }, "spec": { "leaseDurationSeconds": 1_000_000 } }));
+    renew(&backend, &grant).await.unwrap();
+    assert_eq!(namespace.lease("a")["spec"]["leaseDurationSeconds"], LONG.as_secs());
+}
+
+#[tokio::test]
 async fn a_waiter_takes_over_although_manifests_keep_coming() {
     let namespace = Namespace::new();
     let backend = namespace.connect_with(namespace.options(&namespace.admin()).with_clock_margin(Duration::MAX)).await;
