@@ -174,7 +174,7 @@ pub trait Backend: Debug + Send + Sync + 'static {
     ///
     /// - A grant that is no longer held returns `Lost` and is never re-created, even if no other client has held the
     ///   lock since.
-    /// - The new ttl replaces the old one; it is never added to it.
+    /// - The new ttl counts from now; it is never added to the remaining time.
     /// - The entry lives at least until `sent_at` plus the ttl of the answer. The last answer counts: if it gives less
     ///   than an earlier one, the driver moves the holder's deadline to an earlier instant.
     /// - A failed renewal does not fail the others.

@@ -1,9 +1,8 @@
 //! The claims that hold a lock.
 
 use std::collections::{BTreeSet, HashMap};
-use std::time::Duration;
 
-use lock_core::backend::{Claim, ClaimId, Grant, Inspection, Predecessors};
+use lock_core::backend::{Claim, ClaimId, Grant, Inspection, Predecessors, Renew};
 use lock_core::{FencingToken, Moment, Owner};
 
 /// The claims that hold a lock: those of one writer, which may have re-entered the lock, or a group of readers and
@@ -65,10 +64,14 @@ impl Hold {
     }
 
     /// Restarts the claim's ttl. Returns `false` if the claim is not part of the hold.
-    pub(crate) fn renew(&mut self, id: ClaimId, ttl: Duration, now: Moment) -> bool {
+    pub(crate) fn renew(&mut self, renew: &Renew<'_>, now: Moment) -> bool {
+        let id = renew.grant.claim.id;
         let Some(held) = self.claims.get_mut(&id) else { return false };
         self.by_end.remove(&(held.ends, id));
-        held.ends = now.saturating_add(ttl);
+        let ends = now.saturating_add(renew.ttl);
+        // Only the last renewal shortens the lease. Any other may come from a keeper that has stalled, and would undo
+        // an extension.
+        held.ends = if renew.last { ends } else { ends.max(held.ends) };
         self.by_end.insert((held.ends, id));
         true
     }

@@ -176,19 +176,20 @@ impl Backend for Memory {
     async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
         let mut table = self.table();
         let now = Moment::now();
-        let renew = |Renew { grant, ttl, .. }: &Renew<'_>| {
+        let answer = |renew: &Renew<'_>| {
+            let Renew { grant, ttl, .. } = renew;
             check_ttl(*ttl, "renew", &grant.claim.key)?;
             if table.is_down {
                 return Err(outage("renew", Some(&grant.claim.key)));
             }
-            if table.renew(&grant.claim, *ttl, now) {
+            if table.renew(renew, now) {
                 return Ok(Renewal::new(now, *ttl));
             }
             let message = "this claim no longer holds the lock: the lock expired or was released by force; stop the \
                            work that it guards";
             Err(Error::new(ErrorKind::Lost, Effect::None, NAME, "renew", message).with_key(&grant.claim.key))
         };
-        batch.iter().map(renew).collect()
+        batch.iter().map(answer).collect()
     }
 
     async fn release(&self, grant: &Grant) -> Result<Release> {

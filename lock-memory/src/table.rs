@@ -3,7 +3,7 @@
 //! 1. **Acquire.** If the lock is free, the claim gets it, with the next fencing token. The claims that hold a lock
 //!    together form its *hold*. An exclusive claim joins the hold if its owner is the writer. A reader or a permit
 //!    joins it if the holders admit it and nobody waits. Any other claim joins the end of the queue.
-//! 2. **Renew.** If the claim still holds the lock, its ttl restarts.
+//! 2. **Renew.** If the claim still holds the lock, its ttl restarts. Only its last renewal can shorten it.
 //! 3. **Release.** The claim leaves the hold, as it does at the end of its ttl. In the same step, the waiters get
 //!    the lock in their order, until one is not admitted.
 //!
@@ -11,9 +11,8 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
 
-use lock_core::backend::{Claim, Grant, Inspection};
+use lock_core::backend::{Claim, Grant, Inspection, Renew};
 use lock_core::{FencingToken, LockKey, Moment};
 use tokio::sync::{Notify, oneshot};
 
@@ -90,8 +89,9 @@ impl Table {
     }
 
     /// Restarts the claim's ttl. Returns `false` if the claim does not hold the lock.
-    pub(crate) fn renew(&mut self, claim: &Claim, ttl: Duration, now: Moment) -> bool {
-        self.update(&claim.key, now, |entry, _| entry.hold.as_mut().is_some_and(|hold| hold.renew(claim.id, ttl, now)))
+    pub(crate) fn renew(&mut self, renew: &Renew<'_>, now: Moment) -> bool {
+        let key = &renew.grant.claim.key;
+        self.update(key, now, |entry, _| entry.hold.as_mut().is_some_and(|hold| hold.renew(renew, now)))
     }
 
     /// Releases the claim. Returns `false` if the claim does not hold the lock.

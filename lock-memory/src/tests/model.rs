@@ -24,6 +24,7 @@ enum Step {
     Wait(usize, u64),
     DropWait(usize),
     Renew(usize, u64),
+    RenewLast(usize, u64),
     Release(usize),
     Abandon(usize),
     ForceRelease(usize),
@@ -37,6 +38,7 @@ fn steps() -> impl Strategy<Value = Step> {
         6 => (claims(), ttls()).prop_map(|(claim, ttl)| Step::Wait(claim, ttl)),
         1 => claims().prop_map(Step::DropWait),
         3 => (claims(), ttls()).prop_map(|(claim, ttl)| Step::Renew(claim, ttl)),
+        2 => (claims(), ttls()).prop_map(|(claim, ttl)| Step::RenewLast(claim, ttl)),
         4 => claims().prop_map(Step::Release),
         2 => claims().prop_map(Step::Abandon),
         1 => (0..KEYS.len()).prop_map(Step::ForceRelease),
@@ -138,12 +140,15 @@ async fn run(modes: [Mode; CLAIMS.len()], steps: Vec<Step>) {
                 waits[claim] = None;
                 model.queue.retain(|(waiter, _)| *waiter != claim);
             }
-            Step::Renew(claim, ttl) => {
-                let answer = memory.renew(&[Renew::new(&grants[claim], ms(ttl))]).await.remove(0);
+            Step::Renew(claim, ttl) | Step::RenewLast(claim, ttl) => {
+                let mut renew = Renew::new(&grants[claim], ms(ttl));
+                renew.last = matches!(step, Step::RenewLast(..));
+                let answer = memory.renew(&[renew]).await.remove(0);
                 let answer = answer.map(|renewal| (renewal.sent_at, renewal.ttl)).map_err(|error| error.kind());
                 assert_eq!(answer, model.holds(claim).then(|| (Moment::now(), ms(ttl))).ok_or(ErrorKind::Lost));
                 if model.holds(claim) {
-                    model.ends[claim] = model.now + ttl;
+                    let ends = model.now + ttl;
+                    model.ends[claim] = if renew.last { ends } else { ends.max(model.ends[claim]) };
                 }
             }
             Step::Release(claim) => {

@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use lock_core::backend::Claim;
+use lock_core::backend::{Claim, Grant, Renew};
 use lock_core::{LockKey, Moment, Owner};
 use lock_testkit::support::fixed_claim;
 
@@ -80,7 +80,8 @@ fn work(waiters: usize) -> Vec<u64> {
     work.push(accesses(&mut table, &key, |table| assert_eq!(table.watch(&key, waiting[5].ticket, now), None)));
     let middle = waiting.remove(waiters / 2).ticket;
     work.push(accesses(&mut table, &key, |table| table.leave(&key, middle, now)));
-    work.push(accesses(&mut table, &key, |table| assert!(table.renew(&held, SECOND, now))));
+    let grant = Grant::new(held.clone(), now, SECOND);
+    work.push(accesses(&mut table, &key, |table| assert!(table.renew(&Renew::new(&grant, SECOND), now))));
     // The lock is handed over, by a release and by the end of the lease.
     let mut next = waiting.remove(0);
     work.push(accesses(&mut table, &key, |table| assert!(table.release(&held, now))));

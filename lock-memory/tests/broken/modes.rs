@@ -139,7 +139,8 @@ impl Store {
             Some(Flaw::RenewsAnEndedHold) => drop(self.memory.try_acquire(&grant.claim).await?),
             Some(Flaw::RenewsAllHolds) => {
                 let all = self.grants_of(&grant.claim.key);
-                self.memory.renew(&all.iter().map(|grant| Renew::new(grant, ttl)).collect::<Vec<_>>()).await;
+                let same = if renew.last { Renew::last } else { Renew::new };
+                self.memory.renew(&all.iter().map(|grant| same(grant, ttl)).collect::<Vec<_>>()).await;
             }
             _ => {}
         }

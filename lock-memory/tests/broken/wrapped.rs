@@ -407,7 +407,9 @@ impl Backend for Broken {
                 let seen = self.memory.inspect(&grant.claim.key).await;
                 ttl = ttl.max(seen.map_or(Duration::ZERO, |seen| seen.remaining.unwrap_or_default()));
             }
-            let mut answer = self.memory.renew(&[Renew::new(grant, ttl)]).await.remove(0);
+            let mut altered = *renewal;
+            altered.ttl = ttl;
+            let mut answer = self.memory.renew(&[altered]).await.remove(0);
             let lost = answer.as_ref().is_err_and(|error| error.kind() == ErrorKind::Lost);
             if lost {
                 answer = self.answer_a_lost_renewal(grant, ttl, answer).await;
