@@ -43,6 +43,13 @@ pub(crate) use self::watch::{ActiveWatch, WatchEvent, Watched};
 use crate::error::Failure;
 use crate::options::Timeouts;
 
+/// How the revoke of a lease has ended.
+pub(crate) struct Revoked {
+    pub(crate) answer: Result<(), Failure>,
+    /// Whether the request, or a copy that went to another endpoint, may still reach the server.
+    pub(crate) may_still_arrive: bool,
+}
+
 pub(crate) struct Endpoints {
     cluster: Arc<Cluster>,
     clients: Vec<EndpointClient>,
@@ -176,13 +183,16 @@ impl Endpoints {
         .map(drop)
     }
 
-    pub(crate) async fn revoke(&self, id: i64) -> Result<(), Failure> {
-        self.call_idempotent(&|parts: &ClientParts| {
+    pub(crate) async fn revoke(&self, id: i64) -> Revoked {
+        let sent = AtomicUsize::new(0);
+        let request = |parts: &ClientParts| {
+            sent.fetch_add(1, Ordering::Relaxed);
             let mut lease = parts.connection.lease.clone();
             async move { lease.revoke(id).await }
-        })
-        .await
-        .map(drop)
+        };
+        let answer = self.call_idempotent(&request).await.map(drop);
+        let has_ended = answer.as_ref().err().is_none_or(Failure::had_no_effect);
+        Revoked { answer, may_still_arrive: !has_ended || sent.load(Ordering::Relaxed) > 1 }
     }
 
     /// Returns the remaining and the granted ttl of a lease, in seconds. The remaining ttl is negative if there is no

@@ -30,7 +30,7 @@ pub(crate) enum Failure {
     LeaseUnproven,
     /// The leader that answered the keep-alive has been replaced, and the new leader may not know of the restarted ttl.
     LeaderChanged,
-    /// A newer renewal moves the key to another lease, so this one must leave the key alone.
+    /// A newer renewal decides which lease the key has, so this one must leave the key alone.
     Overtaken,
     /// The server's answer does not have the form that the request expects.
     UnexpectedAnswer(&'static str),

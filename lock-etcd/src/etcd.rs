@@ -402,7 +402,12 @@ impl Backend for Etcd {
         state.stop_using_leases();
         if deleted.is_ok() {
             state.claim_key.free();
-            self.leases.revoke_fixed(&state.lease()).await;
+            let lease = state.lease();
+            // If the key was already gone, the same claim may hold the lock again, under a lease with the same id.
+            let id_may_be_reused = || lease.is_used() || lease.is_lost() || lease.may_have_ended();
+            if matches!(deleted, Ok(true)) || !id_may_be_reused() {
+                self.leases.revoke_fixed(&lease).await;
+            }
             self.leases.end_retired().await;
         }
         let deleted = deleted.map_err(|error| error.with_key(&grant.claim.key))?;

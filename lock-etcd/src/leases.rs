@@ -11,10 +11,11 @@ use lock_core::backend::{Claim, ClaimId, timeout};
 use lock_core::{Effect, Error, Moment, Result};
 use tokio::task::JoinHandle;
 
-use crate::endpoints::{ActiveWatch, Endpoints, WatchEvent, Watched};
+use crate::endpoints::{ActiveWatch, Endpoints, Revoked, WatchEvent, Watched};
 use crate::error::{Failure, explain};
 use crate::keys::{self, Layout};
 use crate::lease::{Lease, LeaseUse};
+use crate::lease_ids::{FixedIds, random_id};
 
 /// The pause before the watch is started again. It doubles with each failed start, up to the second value.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
@@ -40,6 +41,7 @@ struct LeaseTable {
     retired: Vec<Arc<Lease>>,
     /// All leases that may still be in use.
     all: HashMap<i64, Weak<Lease>>,
+    fixed_ids: FixedIds,
 }
 
 impl Leases {
@@ -57,11 +59,7 @@ impl Leases {
 
     /// Returns the lease for a claim: the session of its ttl, or its own lease. Creates the lease if necessary.
     pub(crate) async fn lease_for(self: &Arc<Self>, claim: &Claim, seconds: i64) -> Result<LeaseUse, Failure> {
-        if claim.lease.is_renewed() {
-            self.session(seconds).await
-        } else {
-            self.fixed_lease(fixed_lease_id(claim.id, seconds), seconds).await
-        }
+        if claim.lease.is_renewed() { self.session(seconds).await } else { self.fixed_lease(claim.id, seconds).await }
     }
 
     /// Returns the session of this ttl, and creates it if necessary.
@@ -86,8 +84,14 @@ impl Leases {
         Ok(session)
     }
 
-    /// Returns the lease with this id, and creates it if necessary.
-    pub(crate) async fn fixed_lease(self: &Arc<Self>, id: i64, seconds: i64) -> Result<LeaseUse, Failure> {
+    /// The id that the claim's own lease with this ttl would get now.
+    pub(crate) fn fixed_id(&self, claim: ClaimId, seconds: i64) -> i64 {
+        self.table().fixed_ids.usable(claim, seconds)
+    }
+
+    /// Returns the claim's own lease with this ttl, and creates it if necessary.
+    pub(crate) async fn fixed_lease(self: &Arc<Self>, claim: ClaimId, seconds: i64) -> Result<LeaseUse, Failure> {
+        let id = self.fixed_id(claim, seconds);
         let known = self.table().all.get(&id).and_then(Weak::upgrade);
         match known.filter(|lease| !lease.is_lost() && !lease.may_have_ended()) {
             Some(lease) => Ok(LeaseUse::of(&lease)),
@@ -164,26 +168,36 @@ impl Leases {
         timeout(limit, turn.take(limit)).await.map_err(|_elapsed| self.endpoints.timeout_failure())
     }
 
-    /// Revokes the lease of a fixed grant that has ended. If that fails, the lease ends with its ttl.
-    pub(crate) async fn revoke_fixed(&self, lease: &Lease) {
-        if lease.is_session {
-            return;
+    /// Revokes a fixed lease that is no longer needed, and does nothing for a session. If the revoke fails, the lease
+    /// ends with its ttl. Its id is [avoided](FixedIds) at once, and stays so if the future is dropped.
+    pub(crate) fn revoke_fixed(&self, lease: &Lease) -> impl Future<Output = ()> {
+        if !lease.is_session {
+            self.table().fixed_ids.avoid(lease.id);
         }
-        match self.endpoints.revoke(lease.id).await {
-            Ok(()) | Err(Failure::LeaseGone) => self.forget(lease.id),
-            Err(failure) => {
-                let error = explain(failure, "revoke");
-                tracing::debug!(lease = lease.id, %error, "an unused lease could not be revoked; it ends with its ttl");
+        async move {
+            if lease.is_session {
+                return;
+            }
+            let Revoked { answer, may_still_arrive } = self.endpoints.revoke(lease.id).await;
+            match answer {
+                Ok(()) | Err(Failure::LeaseGone) => self.mark_lost(lease),
+                Err(failure) => {
+                    let (lease, error) = (lease.id, explain(failure, "revoke"));
+                    tracing::debug!(lease, %error, "an unused lease could not be revoked; it ends with its ttl");
+                }
+            }
+            if !may_still_arrive {
+                self.table().fixed_ids.allow(lease.id);
             }
         }
     }
 
     /// The leases under which this client may have put a key for the claim.
     pub(crate) fn possible_leases(&self, claim: &Claim, seconds: i64) -> Vec<i64> {
-        if !claim.lease.is_renewed() {
-            return vec![fixed_lease_id(claim.id, seconds)];
-        }
         let table = self.table();
+        if !claim.lease.is_renewed() {
+            return table.fixed_ids.possible(claim.id, seconds);
+        }
         let sessions = table.all.values().filter_map(Weak::upgrade);
         sessions.filter(|lease| lease.is_session && lease.seconds == seconds).map(|lease| lease.id).collect()
     }
@@ -235,7 +249,7 @@ impl Leases {
         let unused: Vec<_> = self.table().retired.iter().filter(|lease| !lease.is_used()).map(Arc::clone).collect();
         let revoked = join_all(unused.iter().map(|lease| self.endpoints.revoke(lease.id))).await;
         let mut outcome = Ok(());
-        for (lease, answer) in unused.iter().zip(revoked) {
+        for (lease, Revoked { answer, .. }) in unused.iter().zip(revoked) {
             match answer {
                 Ok(()) | Err(Failure::LeaseGone) => self.mark_lost(lease),
                 // During an outage, keep the session and revoke it later, because the server may have restarted its
@@ -405,21 +419,6 @@ where
     Ok((answer, lease.prove(kept, term)))
 }
 
-/// The id of a fixed grant's lease. It depends only on the claim and the ttl, so that a repeated acquire and an abandon
-/// find the lease.
-pub(crate) fn fixed_lease_id(claim: ClaimId, seconds: i64) -> i64 {
-    positive((claim.bits() as u64).wrapping_add((seconds as u64).wrapping_mul(0x9E37_79B9_7F4A_7C15)))
-}
-
-fn random_id() -> i64 {
-    positive(ClaimId::random().bits() as u64)
-}
-
-/// Lease ids are positive; zero means no lease.
-fn positive(bits: u64) -> i64 {
-    i64::try_from(bits >> 1).map_or(1, |id| id.max(1))
-}
-
 /// The error of a request that precedes the claim's first write, and so has no effect on the lock.
 pub(crate) fn explain_without_effect(failure: Failure, operation: &'static str) -> Error {
     explain(failure, operation).with_effect(Effect::None)
@@ -440,14 +439,5 @@ mod tests {
             let error = whole_seconds(ttl, "renew").unwrap_err();
             assert_eq!((error.kind(), error.effect()), (lock_core::ErrorKind::InvalidInput, Effect::None));
         }
-    }
-
-    #[test]
-    fn the_lease_id_of_a_fixed_grant_depends_only_on_its_claim_and_ttl() {
-        let claim = ClaimId::random();
-        assert_eq!(fixed_lease_id(claim, 5), fixed_lease_id(claim, 5));
-        assert_ne!(fixed_lease_id(claim, 5), fixed_lease_id(claim, 6));
-        assert_ne!(fixed_lease_id(claim, 5), fixed_lease_id(ClaimId::random(), 5));
-        assert!((0..1_000).all(|_| random_id() > 0) && positive(0) == 1 && positive(u64::MAX) > 0);
     }
 }

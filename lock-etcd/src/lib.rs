@@ -13,6 +13,7 @@ mod keys;
 #[doc(hidden)]
 pub mod lab;
 mod lease;
+mod lease_ids;
 mod leases;
 mod listing;
 mod options;

@@ -88,6 +88,12 @@ impl GrantState {
         attachment.subscriptions.iter().map(|known| known.used.seconds).fold(attachment.lease.seconds, i64::max)
     }
 
+    /// Whether the key may have left its lease, or may still leave it, because a move has no known outcome.
+    pub(crate) fn may_have_moved(&self) -> bool {
+        let attachment = self.attachment();
+        attachment.subscriptions.iter().any(|known| known.used.id != attachment.lease.id)
+    }
+
     /// Begins a move, which overtakes all earlier ones.
     pub(crate) fn begin_move(&self) -> MoveNumber {
         let mut attachment = self.attachment();
@@ -103,11 +109,10 @@ impl GrantState {
     /// Notes that a request is about to move the key to another lease, and that its reply may be lost. Returns whether
     /// the grant did not use that lease yet.
     pub(crate) fn note_possible_move(&self, number: MoveNumber, used: &LeaseUse) -> Result<bool, Failure> {
-        let subscriptions = LossSubscription::new(LeaseUse::of(used), &self.signal);
         let mut attachment = self.attachment_for(number)?;
         let is_new = attachment.subscriptions.iter().all(|known| known.used.id != used.id);
         if is_new {
-            attachment.subscriptions.push(subscriptions);
+            attachment.subscriptions.push(LossSubscription::new(LeaseUse::of(used), &self.signal));
         }
         Ok(is_new)
     }
@@ -123,10 +128,13 @@ impl GrantState {
 
     /// Notes that the key has moved to another lease.
     pub(crate) fn note_move(&self, number: MoveNumber, used: LeaseUse, modified: i64) -> Result<(), Failure> {
+        // An overtaken move must not subscribe, because its lease may be lost, which would fire the grant's signal.
+        let mut attachment = self.attachment_for(number)?;
         let lease = Arc::clone(&used);
         let subscriptions = vec![LossSubscription::new(used, &self.signal)];
         let new = Attachment { lease, subscriptions, modified, newest_move: number };
-        let _dropped_outside_the_lock = std::mem::replace(&mut *self.attachment_for(number)?, new);
+        let _dropped_outside_the_lock = std::mem::replace(&mut *attachment, new);
+        drop(attachment);
         Ok(())
     }
 
@@ -202,10 +210,12 @@ mod tests {
         assert!(grant.note_possible_move(overtaken, &LeaseUse::of(&new)).unwrap());
         grant.note_move(grant.begin_move(), LeaseUse::of(&new), 9).unwrap();
 
+        other.mark_lost();
         grant.revert_possible_move(overtaken, &LeaseUse::of(&new));
         grant.note_possible_move(overtaken, &LeaseUse::of(&other)).unwrap_err();
         grant.note_move(overtaken, LeaseUse::of(&other), 8).unwrap_err();
         assert_eq!((grant.lease().id, grant.modified(), new.is_used(), other.is_used()), (2, 9, true, false));
+        assert!(!grant.signal.is_fired());
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use etcd_client::{Compare, CompareOp, GetOptions, KeyValue, PutOptions, Txn, TxnOp};
-use futures_util::future::{join, join_all};
+use futures_util::future::{OptionFuture, join, join_all};
 use lock_core::backend::{Renew, Renewal};
 use lock_core::{Effect, Error, ErrorKind, LockKey, Moment, Result};
 
@@ -14,7 +14,7 @@ use super::{GrantState, Holders};
 use crate::error::{Failure, NAME, explain};
 use crate::guarantees::whole_seconds;
 use crate::lease::{Lease, LeaseUse};
-use crate::leases::{Leases, fixed_lease_id};
+use crate::leases::Leases;
 
 pub(super) type IndexedRenewal = (usize, Result<Renewal>);
 
@@ -34,20 +34,24 @@ pub(crate) async fn renew(leases: &Arc<Leases>, batch: &[Renew<'_>]) -> Vec<Resu
                 continue;
             }
         };
-        // An earlier move of unknown outcome may have attached the key to a longer lease, which it must not leave.
-        let seconds = if renew.last { seconds } else { seconds.max(state.longest_seconds()) };
+        // The last renewal overtakes all earlier moves, so that they begin no further request.
+        let last_move = renew.last.then(|| state.begin_move());
         let (item, lease) = (BatchItem { index, key, state }, state.lease());
-        // The last renewal needs a lease that no other lock uses and that has exactly this ttl.
-        let keeps_lease =
-            if renew.last { lease.id == fixed_lease_id(state.claim, seconds) } else { renew.ttl <= lease.granted };
+        // The last renewal needs a lease that no other lock uses and that has exactly this ttl. After a move of unknown
+        // outcome it attaches the key to that lease again, which also stops a late copy of the move.
+        let keeps_lease = if renew.last {
+            lease.id == leases.fixed_id(state.claim, seconds) && !state.may_have_moved()
+        } else {
+            renew.ttl <= lease.granted
+        };
         if keeps_lease {
-            if renew.last {
-                // No earlier move may take the key away from this lease.
-                state.begin_move();
-            }
             kept.entry(lease.id).or_insert_with(|| Holders { leases, lease, items: Vec::new() }).items.push(item);
         } else {
-            moved.push(Move { leases, item, number: state.begin_move(), old: lease, seconds, last: renew.last }.run());
+            let number = last_move.unwrap_or_else(|| state.begin_move());
+            // Another move may have attached the key to a longer lease, which it must not leave. The state is read only
+            // now, because from here on it changes only if this move is overtaken.
+            let seconds = if renew.last { seconds } else { seconds.max(state.longest_seconds()) };
+            moved.push(Move { leases, item, number, old: state.lease(), seconds, last: renew.last }.run());
         }
     }
     let kept = join_all(kept.into_values().map(Holders::renew));
@@ -70,8 +74,8 @@ impl BatchItem<'_> {
     }
 
     /// Answers that `lease` has ended. The lock is lost, unless a newer renewal has moved its key to another lease.
-    pub(super) fn lease_ended(&self, lease: &Lease) -> IndexedRenewal {
-        if self.state.lease().id == lease.id {
+    pub(super) fn lease_ended(&self, lease: &Arc<Lease>) -> IndexedRenewal {
+        if Arc::ptr_eq(&self.state.lease(), lease) {
             self.lost()
         } else {
             self.answer(Err(explain(Failure::Overtaken, "renew")))
@@ -128,7 +132,7 @@ impl Move<'_> {
         let new = if self.old.is_session && !last {
             leases.session(seconds).await?
         } else {
-            leases.fixed_lease(fixed_lease_id(state.claim, seconds), seconds).await?
+            leases.fixed_lease(state.claim, seconds).await?
         };
         if new.alive_since() < started {
             // If the reply to the move is lost, the holder keeps its old deadline while the key has the new lease. So
@@ -196,8 +200,10 @@ impl Move<'_> {
 
     async fn finish(&self, new: LeaseUse, modified: i64) -> Result<Renewal, Failure> {
         let renewal = Renewal::new(new.alive_since(), new.granted);
+        // The old lease's id is avoided before the move is noted, so that a newer move cannot choose it.
+        let revoking = (new.id != self.old.id).then(|| self.leases.revoke_fixed(&self.old));
         self.item.state.note_move(self.number, new, modified)?;
-        self.leases.revoke_fixed(&self.old).await;
+        OptionFuture::from(revoking).await;
         Ok(renewal)
     }
 }

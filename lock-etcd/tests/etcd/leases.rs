@@ -4,16 +4,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::join_all;
-use lock_core::backend::{Backend, Renew, Stop};
+use futures_util::future::{join_all, select_all};
+use lock_core::backend::{Backend, Grant, Renew, Stop};
 use lock_core::{Effect, ErrorKind, Lease, Locks, LossReason, Moment, Options, Release};
-use lock_testkit::fault::{Proxy, Request};
+use lock_etcd::Etcd;
+use lock_testkit::EtcdCluster;
+use lock_testkit::fault::{Armed, Proxy, Request};
 use lock_testkit::support::{
-    TEST_LIMIT, Waiter, acquire, acquire_with_retries, eventually, fixed_claim, renewed_claim,
+    TEST_LIMIT, Waiter, acquire, acquire_with_retries, eventually, fixed_claim, renewed_claim, soon,
 };
 use lock_testkit::tier::quick_or_full;
 
-use crate::fixture::{admin, etcd, etcd_at, keys, one, proxy, revoke, secs, steady, url};
+use crate::fixture::{
+    SHORT_TIMEOUT, admin, answered, etcd, etcd_at, keys, one, proxy, revoke, secs, steady, url, with_timeout,
+};
 
 /// S58: two claims under one lease.
 #[tokio::test]
@@ -261,12 +265,97 @@ async fn an_overtaken_renewal_reports_no_loss() {
     let late = proxy.when(Request::command("LeaseKeepAlive")).hold_request();
     let (renewal, extension) = ([Renew::new(&held, held.ttl)], [Renew::new(&held, secs(1_200))]);
     let (mut overtaken, ()) = tokio::join!(etcd.renew(&renewal), async {
-        late.seen().await;
+        soon(late.seen()).await;
         etcd.renew(&extension).await.remove(0).unwrap();
         late.release();
     });
     assert_eq!(overtaken.remove(0).unwrap_err().kind(), ErrorKind::Unavailable);
     assert!(!held.loss.as_ref().unwrap().is_fired());
+}
+
+/// The extension is applied without an answer, or arrives after the delayed release.
+#[tokio::test]
+async fn a_delayed_release_undoes_an_extension_of_unknown_outcome() {
+    let play = async |cluster: EtcdCluster, is_late| {
+        let (proxy, admin) = (proxy(&cluster), admin(&cluster).await);
+        let etcd = with_timeout(&[url(&proxy)], SHORT_TIMEOUT).await;
+        let held = acquire_with_retries(&etcd, &fixed_claim("a", secs(600))).await;
+        let before = keys(&admin, "hasp/a/").await;
+        let moving = proxy.when(Request::command("Txn").with_part("hasp/a/"));
+        let fault = if is_late { moving.hold_request() } else { moving.lose_reply() };
+        while fault.times_seen() == 0 {
+            etcd.renew(&[Renew::new(&held, secs(1_200))]).await.remove(0).unwrap_err();
+        }
+        answered(|| async { etcd.renew(&[Renew::last(&held, held.ttl)]).await.remove(0) }).await;
+        if is_late {
+            deliver(&cluster, &fault).await;
+        }
+        assert_eq!(keys(&admin, "hasp/a/").await, before, "is late: {is_late}");
+    };
+    tokio::join!(play(one(), false), play(one(), true));
+}
+
+/// The lease of the second grant has the same id as that of the first.
+#[tokio::test]
+async fn a_second_release_spares_the_next_grant_of_its_claim() {
+    let cluster = one();
+    let (etcd, claim) = (etcd(&cluster).await, fixed_claim("a", secs(600)));
+    let first = acquire(&etcd, &claim).await;
+    assert_eq!(etcd.release(&first).await.unwrap(), Release::Released);
+    let second = acquire(&etcd, &claim).await;
+    assert_eq!(etcd.release(&first).await.unwrap(), Release::NotHeld);
+    assert_eq!(etcd.release(&second).await.unwrap(), Release::Released);
+}
+
+/// The extension revokes the first lease, and the delayed release needs a lease with the first ttl again.
+#[tokio::test]
+async fn a_late_revoke_does_not_end_a_delayed_release() {
+    late_revoke_spares_the_lock(async |etcd, held| {
+        answered(|| async { etcd.renew(&[Renew::new(held, secs(1_200))]).await.remove(0) }).await;
+        answered(|| async { etcd.renew(&[Renew::last(held, held.ttl)]).await.remove(0) }).await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_late_revoke_does_not_end_the_lock_of_a_repeated_claim() {
+    late_revoke_spares_the_lock(async |etcd, held| {
+        answered(|| etcd.release(held)).await;
+        acquire_with_retries(etcd, &held.claim).await;
+    })
+    .await;
+}
+
+/// Holds back the first revoke of a fixed lock until `steps` have ended. With one endpoint the revoke times out. With
+/// two, a copy of it succeeds.
+#[allow(clippy::future_not_send, reason = "the test awaits it on its own thread")]
+async fn late_revoke_spares_the_lock(steps: impl AsyncFn(&Etcd, &Grant)) {
+    let play = async |cluster: EtcdCluster, endpoints| {
+        let proxies: Vec<_> = (0..endpoints).map(|_| proxy(&cluster)).collect();
+        let etcd = with_timeout(&proxies.iter().map(url).collect::<Vec<_>>(), SHORT_TIMEOUT).await;
+        let held = acquire_with_retries(&etcd, &fixed_claim("a", secs(600))).await;
+        let faults: Vec<_> =
+            proxies.iter().map(|proxy| proxy.when(Request::command("LeaseRevoke")).hold_request()).collect();
+        let (_, late) = tokio::join!(steps(&etcd, &held), async {
+            let ((), late, _) = soon(select_all(faults.iter().map(|fault| Box::pin(fault.seen())))).await;
+            faults.iter().enumerate().filter(|(index, _)| *index != late).for_each(|(_, fault)| fault.release());
+            &faults[late]
+        });
+        let admin = admin(&cluster).await;
+        let before = keys(&admin, "hasp/a/").await;
+        assert_eq!(before.len(), 1);
+        deliver(&cluster, late).await;
+        assert_eq!(keys(&admin, "hasp/a/").await, before, "with {endpoints} endpoints");
+    };
+    tokio::join!(play(one(), 1), play(one(), 2));
+}
+
+/// Lets a write through that was held back, and waits until the server has applied it.
+async fn deliver(cluster: &EtcdCluster, late: &Armed) {
+    let applied = || cluster.member(0).metric("etcd_server_proposals_applied_total").unwrap();
+    let earlier = applied();
+    late.release();
+    eventually("the late request has arrived", async || applied() > earlier).await;
 }
 
 /// Each check proves its own keep-alive. A keep-alive of another renewal that is in flight does not make it fail.
