@@ -2,7 +2,7 @@
 //!
 //! 1. `acquire`: a task waits for its `turn` in the local `queue`, then asks the store, within its `timeouts`. For
 //!    `fairness`, a busy client sometimes lets other clients go first.
-//! 2. `held_lease`: the grant becomes a lease. Its rules are in `lease_state`, and `schedule` says when it is due.
+//! 2. `held_lease`: the grant becomes a lease. `phase` and `lease_state` have its rules, and `schedule` its due time.
 //! 3. `keeper`: one task renews all leases and ends them on time. `supervision` and its `watchdog` keep it running.
 //! 4. `release`: the holder ends the lease. The keeper sends `pending` releases, for which no caller waits.
 //! 5. `shutdown`: all leases end at once. Each lock is released when its `work` has stopped.
@@ -36,6 +36,7 @@ pub(crate) mod lease_state;
 mod metrics;
 mod nested;
 mod pending;
+pub(crate) mod phase;
 mod queue;
 mod release;
 mod release_request;
@@ -65,8 +66,9 @@ use self::closing::Closing;
 use self::fairness::Fairness;
 pub(crate) use self::held_lease::HeldLease;
 use self::keeper_state::KeeperState;
-use self::lease_state::PlannedEnd;
+use self::lease_state::{Cleanup, PlannedEnd};
 use self::pending::{OrphanFuture, OrphanedCall, PendingRelease, PendingReleases};
+use self::phase::Phase;
 use self::queue::LocalQueue;
 pub(crate) use self::release::{release_lease, release_lease_after};
 use self::report::Reporter;
@@ -75,7 +77,7 @@ use self::schedule::Schedule;
 pub(crate) use self::shutdown::Shutdown;
 pub(crate) use self::supervision::Dependant;
 use self::supervision::{Supervisor, Watchdog};
-pub(crate) use self::work::GuardState;
+pub(crate) use self::work::{GuardState, Work};
 pub(crate) use self::worker::Worker;
 use crate::backend::{Backend, Expiry, Guarantees};
 use crate::flag::Flag;
@@ -195,8 +197,9 @@ impl Driver {
     /// Like `drop_guard`, after the last job has ended. If the holder had asked for a delayed release and was cancelled
     /// while it waited for the jobs, the delay still applies.
     pub(crate) fn drop_guard_after_jobs(&self, held: &Arc<HeldLease>) {
-        let Some(delay) = held.release_delay().filter(|_| held.loss().is_none()) else { return self.drop_guard(held) };
-        match PlannedEnd::after(delay, self.granted_guarantees()) {
+        let delay = held.work(|work| work.release_delay()).filter(|_| held.loss().is_none());
+        let Some(delay) = delay else { return self.drop_guard(held) };
+        match PlannedEnd::after(delay, self.granted_guarantees(), Moment::now()) {
             Some(end) => self.release_in_background(held, Some(end)),
             None => {
                 held.keep(Some(Moment::now().saturating_add(delay)));
@@ -207,8 +210,7 @@ impl Driver {
 
     fn release_in_background(&self, held: &Arc<HeldLease>, planned_end: Option<PlannedEnd>) {
         let _blocks_shutdown = InFlight::of(self);
-        self.end_hold(held, planned_end);
-        if held.mark_release_pending() {
+        if !matches!(self.end_hold(held, planned_end), Phase::Releasing(_)) {
             self.add_pending_release(PendingRelease::of_lease(held));
         }
     }
@@ -216,14 +218,16 @@ impl Driver {
     /// Keeps a lock for a closure of `spawn_blocking`. Returns the id of that job.
     pub(crate) fn add_job(&self, held: &HeldLease) -> u64 {
         let id = self.new_id();
-        held.set_job(id, None);
+        held.work(|work| work.set_job(id, None));
         id
     }
 
     /// Ends a job. If the lock was kept only for this job, schedules its release.
     pub(crate) fn end_job(&self, held: &Arc<HeldLease>, id: u64) {
         let _blocks_shutdown = InFlight::of(self);
-        match held.end_job(id) {
+        let guard = held.work(|work| work.end_job(id));
+        held.changed.notify_waiters();
+        match guard {
             Some(GuardState::Dropped) => self.drop_guard_after_jobs(held),
             Some(GuardState::Kept | GuardState::Releasing) => _ = self.finish_if_lost(held),
             None => {}
@@ -231,12 +235,12 @@ impl Driver {
     }
 
     /// Ends a lease because its holder releases it. No renewal follows. With a planned end, the lock stays held in the
-    /// store until then. Returns false if the lease was already lost.
-    fn end_hold(&self, held: &Arc<HeldLease>, planned_end: Option<PlannedEnd>) -> bool {
+    /// store until then. Returns the phase before.
+    fn end_hold(&self, held: &Arc<HeldLease>, planned_end: Option<PlannedEnd>) -> Phase {
         let now = Moment::now();
-        let was_held = held.mark_released(planned_end, now);
+        let before = held.mark_released(planned_end, now);
         self.reschedule_all(std::slice::from_ref(held), now);
-        was_held
+        before
     }
 
     /// Ends a lease at once, and schedules its release if one is needed.
@@ -251,8 +255,8 @@ impl Driver {
     /// store would outlive the lease. Returns false if it is held, or kept for work that has yet to stop.
     fn finish_if_lost(&self, held: &Arc<HeldLease>) -> bool {
         let _blocks_shutdown = InFlight::of(self);
-        let Some(needs_release) = held.take_loss(self.has_sessions(), self.options.grace) else { return false };
-        if needs_release {
+        let Some(cleanup) = held.take_loss(self.has_sessions(), self.options.grace) else { return false };
+        if cleanup == Cleanup::Release {
             self.add_pending_release(PendingRelease::of_lease(held));
         }
         self.reschedule(held);

@@ -386,19 +386,19 @@ impl LockGuard {
     /// Records that the job of this guard runs on the current thread.
     fn begin_job(&self) {
         if let Some(id) = self.job {
-            self.watched().held.set_job(id, Some(Worker::current()));
+            self.watched().held.work(|work| work.set_job(id, Some(Worker::current())));
         }
     }
 
     fn has_jobs(&self) -> bool {
-        self.has_spawned.load(Ordering::Relaxed) && self.watched().held.has_jobs()
+        self.has_spawned.load(Ordering::Relaxed) && self.watched().held.work(|work| work.has_jobs())
     }
 
     /// Asks the jobs to stop, and waits until the lock is no longer kept for them.
     async fn stop_jobs(&self, release_delay: Duration) {
         let held = &self.watched().held;
         if self.has_jobs() && held.stop_jobs(GuardState::Releasing) {
-            held.set_release_delay(release_delay);
+            held.work(|work| work.set_release_delay(release_delay));
             held.work_ended(|_| true).await;
         }
     }

@@ -8,10 +8,12 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 
-use super::lease_state::{Early, Extended, LeaseState, Phase, PlannedEnd, RenewalId};
+use super::lease_state::{Cleanup, Early, EndedRenewal, Extended, LeaseState, PlannedEnd, RenewalId};
 use super::metrics::GaugeGuard;
+use super::phase::{Event, Phase};
 use super::queue::{LocalQueue, QueueEntry};
 use super::report::Reporter;
+use super::work::Work;
 use super::{GuardState, Worker};
 use crate::backend::{Grant, LossSignal, Renewal};
 use crate::{Effect, Error, LossReason, Moment, Release, Result};
@@ -25,6 +27,10 @@ pub(crate) struct HeldLease {
     pub(super) wanted_at: Moment,
     /// When the holder got the lock. `grant.sent_at` may be seconds earlier.
     pub(super) granted_at: Moment,
+    /// Whether a copy of an acquiring request may still be applied.
+    pub(super) uncertain: bool,
+    /// Whether the entry in the queue had a turn.
+    had_turn: bool,
     state: Mutex<HeldState>,
     pub(crate) changed: Notify,
     /// Weak, because a `Watch` must not keep the backend.
@@ -37,8 +43,6 @@ struct HeldState {
     lease: LeaseState,
     /// The local queue, until the lease leaves it and so lets the next task contend.
     queue: Option<Arc<LocalQueue>>,
-    /// Whether the entry in the queue had a turn.
-    had_turn: bool,
     /// Counts the lock as held in the metrics, until the lease ends.
     counted: Option<GaugeGuard>,
     /// When the lease has ended.
@@ -47,17 +51,6 @@ struct HeldState {
     bucket: Option<NonZeroU32>,
     /// How many releases may have reached the store.
     releases: u8,
-    /// Whether the holder has given up its guard, and the lease goes on only until its jobs have stopped.
-    is_given_up: bool,
-}
-
-/// What follows from the answer to a renewal.
-pub(crate) struct EndedRenewal {
-    /// A release must be sent, because the lease was lost meanwhile and the late renewal made its entry outlive it.
-    pub(crate) needs_release: bool,
-    pub(crate) is_lost: bool,
-    /// What was left of the lease, and its length. `None` if it had already ended.
-    pub(crate) margin: Option<(Duration, Duration)>,
 }
 
 impl HeldLease {
@@ -72,18 +65,16 @@ impl HeldLease {
         report: &Arc<Reporter>,
     ) -> Arc<Self> {
         let state = HeldState {
-            lease: LeaseState::new(&grant, max_hold, uncertain),
+            lease: LeaseState::new(&grant, max_hold, granted_at),
             queue: Some(Arc::clone(&entry.queue)),
-            had_turn: entry.has_turn(),
             counted: Some(report.held()),
             ended_at: None,
             bucket: None,
             releases: 0,
-            is_given_up: false,
         };
-        let report = Arc::downgrade(report);
+        let (had_turn, report) = (entry.has_turn(), Arc::downgrade(report));
         let (state, changed) = (Mutex::new(state), Notify::new());
-        let held = Arc::new(Self { id, grant, wanted_at, granted_at, state, changed, report });
+        let held = Arc::new(Self { id, grant, wanted_at, granted_at, uncertain, had_turn, state, changed, report });
         entry.hold(&held);
         held
     }
@@ -95,12 +86,12 @@ impl HeldLease {
     /// Returns why the lease is no longer held, if it has ended. Once the deadline has passed or the backend has fired
     /// its signal, the lease is lost, whatever a later reply says.
     pub(crate) fn loss(&self) -> Option<LossReason> {
-        self.with(|state, _| state.lease.loss())
+        self.with(|state, _| state.lease.phase().loss())
     }
 
     /// Like [`loss`](Self::loss), as the work sees it: a lock counts as released while it waits for its jobs to stop.
     pub(crate) fn loss_for_work(&self) -> Option<LossReason> {
-        self.with(|state, _| if state.is_given_up { Some(LossReason::Released) } else { state.lease.loss() })
+        self.with(|state, _| state.lease.loss_for_work)
     }
 
     /// When to check again for the loss.
@@ -110,24 +101,19 @@ impl HeldLease {
 
     /// Ends the lease at once, for `reason`, unless it has already ended.
     pub(crate) fn lose(&self, reason: LossReason) {
-        self.with(|state, _| state.lease.end(Phase::Lost(reason)));
+        self.with(|state, _| state.lease.apply(Event::Lose(reason)));
     }
 
-    /// Ends the lease because its holder releases it. Returns false if it was already lost; `end` is then ignored.
-    /// Otherwise the lock stays held in the store until `end`.
-    pub(crate) fn mark_released(&self, end: Option<PlannedEnd>, now: Moment) -> bool {
-        self.at(now, |state| {
-            let was_held = state.lease.loss().is_none();
-            state.lease.release(end.filter(|_| was_held));
-            was_held
-        })
+    /// See [`LeaseState::release`].
+    pub(crate) fn mark_released(&self, end: Option<PlannedEnd>, now: Moment) -> Phase {
+        self.at(now, |state| state.lease.release(end))
     }
 
     /// Records that the caller starts a body, unless the lease has ended.
     pub(crate) fn begin_work(&self) {
         let worker = Worker::current();
         let lease = &mut self.state().lease;
-        if lease.phase == Phase::Held {
+        if lease.phase() == Phase::Held {
             lease.work.begin_body(worker);
         }
     }
@@ -135,54 +121,30 @@ impl HeldLease {
     /// Whether a matching worker runs a body or a job under this lease. False once the lease is over.
     pub(crate) fn has_work(&self, matches: impl Fn(Option<Worker>) -> bool) -> bool {
         let lease = &self.state().lease;
-        !lease.is_over() && lease.work.workers().any(matches)
+        !lease.phase().is_over() && lease.work.workers().any(matches)
     }
 
-    /// Adds a job, or records its worker.
-    pub(crate) fn set_job(&self, id: u64, worker: Option<Worker>) {
-        self.state().lease.work.set_job(id, worker);
-    }
-
-    /// Removes a job. If it was the last one, returns the state of the guard.
-    pub(super) fn end_job(&self, id: u64) -> Option<GuardState> {
-        let guard = self.state().lease.work.end_job(id);
-        self.changed.notify_waiters();
-        guard
-    }
-
-    pub(crate) fn has_jobs(&self) -> bool {
-        self.state().lease.work.has_jobs()
+    /// Reads or changes the record of the work. Wakes no task.
+    pub(crate) fn work<T>(&self, access: impl FnOnce(&mut Work) -> T) -> T {
+        access(&mut self.state().lease.work)
     }
 
     /// Asks the jobs to stop, because the holder gives up its guard. Returns false if there are none.
     pub(crate) fn stop_jobs(&self, guard: GuardState) -> bool {
         let has_jobs = self.with(|state, _| {
-            let has_jobs = state.lease.work.leave_to_jobs(guard);
-            state.is_given_up |= has_jobs && state.lease.loss().is_none();
-            has_jobs
+            if state.lease.work.has_jobs() {
+                state.lease.apply(Event::LeaveToJobs);
+            }
+            state.lease.work.leave_to_jobs(guard)
         });
         self.changed.notify_waiters();
         has_jobs
     }
 
-    /// Records the delay of a release that waits for jobs.
-    pub(crate) fn set_release_delay(&self, delay: Duration) {
-        self.state().lease.work.set_release_delay(delay);
-    }
-
-    pub(super) fn release_delay(&self) -> Option<Duration> {
-        self.state().lease.work.release_delay()
-    }
-
     /// Whether `worker` holds this lease, and has done so since `since`.
     pub(super) fn is_held_by(&self, worker: Worker, since: Moment) -> bool {
         self.granted_at <= since
-            && self.with(|state, _| state.lease.loss().is_none() && state.lease.work.belongs_to(worker))
-    }
-
-    /// Returns true only the first time, so that a holder that waits for itself gets one warning.
-    pub(super) fn take_warning(&self) -> bool {
-        self.state().lease.work.take_warning()
+            && self.with(|state, _| state.lease.phase().loss().is_none() && state.lease.work.belongs_to(worker))
     }
 
     /// Why the last renewal failed, if it did.
@@ -207,12 +169,7 @@ impl HeldLease {
 
     /// What is left of the lease, regardless of `max_hold`.
     pub(crate) fn margin(&self) -> Duration {
-        self.state().lease.margin(Moment::now()).0
-    }
-
-    /// Whether the lease is finished: it was released, or its loss was handled.
-    pub(crate) fn is_over(&self) -> bool {
-        self.state().lease.is_over()
+        self.state().lease.margin(Moment::now())
     }
 
     pub(crate) fn is_renewing(&self) -> bool {
@@ -231,12 +188,12 @@ impl HeldLease {
 
     /// Waits until the lease has ended for any reason.
     pub(crate) async fn ended(&self) {
-        self.wait_until(|lease| lease.phase != Phase::Held).await;
+        self.wait_until(|lease| lease.phase().loss().is_some()).await;
     }
 
     /// Waits until [`has_work`](Self::has_work) is false.
     pub(crate) async fn work_ended(&self, matches: impl Fn(Option<Worker>) -> bool + Send + Sync) {
-        self.wait_until(|lease| lease.is_over() || !lease.work.workers().any(&matches)).await;
+        self.wait_until(|lease| lease.phase().is_over() || !lease.work.workers().any(&matches)).await;
     }
 
     async fn wait_until(&self, condition: impl Fn(&LeaseState) -> bool + Send) {
@@ -253,11 +210,9 @@ impl HeldLease {
     /// Lets the next task of this process contend.
     pub(crate) fn leave_queue(&self) {
         let queue = self.state().queue.take();
-        self.leave(queue);
-    }
-
-    pub(crate) fn is_uncertain(&self) -> bool {
-        self.state().lease.uncertain
+        if let Some(queue) = queue {
+            queue.leave(self, self.had_turn);
+        }
     }
 
     /// Counts a release that is about to be sent.
@@ -301,32 +256,18 @@ impl HeldLease {
         self.state().lease.longest
     }
 
-    /// Records that the keeper has to release this lease. Returns false if that was already recorded.
-    pub(crate) fn mark_release_pending(&self) -> bool {
-        !std::mem::replace(&mut self.state().lease.release_pending, true)
-    }
-
     /// Shortens the lease without a request if `ttl` from now is before the current deadline. Otherwise it requests an
     /// extension from the keeper.
     pub(crate) fn extend(&self, ttl: Duration) -> Result<Extended, LossReason> {
-        self.with(|state, now| match state.lease.loss() {
+        self.with(|state, now| match state.lease.phase().loss() {
             Some(reason) => Err(reason),
             None => Ok(state.lease.extend(ttl, now)),
         })
     }
 
-    /// If the lease is lost, lets the next task contend, and returns whether a release must be sent because the entry
-    /// in the store would outlive the lease.
-    pub(crate) fn take_loss(&self, has_sessions: bool, grace: Duration) -> Option<bool> {
-        let (needs_release, left) = self.with(|state, now| {
-            let (needs_release, extensions) = state.lease.take_loss(has_sessions, grace, now)?;
-            Some((needs_release, (state.queue.take(), extensions)))
-        })?;
-        let (queue, extensions) = left;
-        self.leave(queue);
-        // A task that waits for an extension notices that the sender is dropped, and then reads the reason.
-        drop(extensions);
-        Some(needs_release)
+    /// If the lease is lost and no longer kept for its work, lets the next task contend.
+    pub(crate) fn take_loss(&self, has_sessions: bool, grace: Duration) -> Option<Cleanup> {
+        self.with(|state, now| state.lease.take_loss(has_sessions, grace, now)).inspect(|_| self.leave_queue())
     }
 
     /// Starts a renewal if one is due by `now`, or may be sent `early`. Returns its ttl. A lease has at most one
@@ -336,16 +277,10 @@ impl HeldLease {
     }
 
     /// Handles the answer to a renewal.
-    pub(crate) fn end_renewal(&self, id: RenewalId, answer: Result<Renewal>, now: Moment) -> EndedRenewal {
-        let (ended, extensions) = self.at(now, |state| {
-            let margin = state.lease.loss().is_none().then(|| state.lease.margin(now));
-            let (needs_release, extensions) = state.lease.end_renewal(id, answer, now);
-            let is_lost = matches!(state.lease.phase, Phase::Lost(_));
-            (EndedRenewal { needs_release, is_lost, margin }, extensions)
-        });
-        for (extension, outcome) in extensions {
-            // The caller of `extend` may be gone.
-            let _ = extension.send(outcome);
+    pub(crate) fn end_renewal(&self, id: RenewalId, answer: &Result<Renewal>, now: Moment) -> EndedRenewal {
+        let mut ended = self.at(now, |state| state.lease.end_renewal(id, answer, now));
+        for caller in ended.callers.drain(..) {
+            let _caller_may_be_gone = caller.send(answer.clone().map(drop));
         }
         ended
     }
@@ -388,9 +323,12 @@ impl HeldLease {
     fn at<T>(&self, now: Moment, change: impl FnOnce(&mut HeldState) -> T) -> T {
         let signalled = self.grant.loss.as_ref().is_some_and(LossSignal::is_fired);
         let mut state = self.state();
+        let (phase, deadline, was_renewing) = (state.lease.phase(), state.lease.deadline(), state.lease.is_renewing());
         state.lease.expire(signalled, now);
         let answer = change(&mut state);
-        let (changed, end) = state.lease.take_changes();
+        let lease = &state.lease;
+        let changed = lease.phase() != phase || lease.deadline() < deadline || (was_renewing && !lease.is_renewing());
+        let end = lease.hold_end().filter(|_| phase.loss().is_none()).map(|end| (end, lease.last_error().cloned()));
         if end.is_some() {
             state.ended_at = Some(now);
             state.counted = None;
@@ -399,8 +337,10 @@ impl HeldLease {
         if changed {
             self.changed.notify_waiters();
         }
-        if let (Some((end, last_error)), Some(report)) = (end, self.report.upgrade()) {
-            report.hold_ended(&self.grant, end, self.held_for(), last_error.as_ref());
+        if let Some((end, last_error)) = end
+            && let Some(report) = self.report.upgrade()
+        {
+            report.hold_ended(&self.grant, end, now.saturating_duration_since(self.granted_at), last_error.as_ref());
         }
         answer
     }
@@ -408,13 +348,6 @@ impl HeldLease {
     /// How long the holder had the lock; zero if it still has it.
     fn held_for(&self) -> Duration {
         self.state().ended_at.map_or(Duration::ZERO, |end| end.saturating_duration_since(self.granted_at))
-    }
-
-    fn leave(&self, queue: Option<Arc<LocalQueue>>) {
-        if let Some(queue) = queue {
-            let had_turn = self.state().had_turn;
-            queue.leave(self, had_turn);
-        }
     }
 
     fn state(&self) -> MutexGuard<'_, HeldState> {

@@ -13,8 +13,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::call::panic_message;
 use super::closing::{CloseCall, Closing};
-use super::lease_state::{Early, RenewalId};
-use super::pending::{OrphanFuture, PendingRelease, ReleaseAttempt};
+use super::lease_state::{Cleanup, Early, RenewalId};
+use super::pending::{OrphanFuture, Outcome, PendingRelease, ReleaseAttempt};
 use super::schedule::BATCH;
 use super::{BoxFuture, Driver, HeldLease, InFlight};
 use crate::backend::{Renew, Renewal};
@@ -119,7 +119,7 @@ impl KeeperTask {
         if let Some(due) = state.schedule.update(&leases, now) {
             self.driver.wake_keeper_at(state, due);
         }
-        state.unwatched_signals.extend(leases.into_iter().filter(|held| held.grant.loss.is_some() && !held.is_over()));
+        state.unwatched_signals.extend(leases.into_iter().filter(|held| held.grant.loss.is_some()));
         state.pending_releases.take_over(now);
     }
 
@@ -227,7 +227,7 @@ impl KeeperTask {
     }
 
     fn attempt(&self, id: u64) -> ReleaseAttempt {
-        ReleaseAttempt { driver: Arc::clone(&self.driver), number: self.number, id, left: None }
+        ReleaseAttempt { driver: Arc::clone(&self.driver), number: self.number, id, outcome: Outcome::Interrupted }
     }
 
     #[cfg(test)]
@@ -292,7 +292,7 @@ impl RenewalBatch {
         let mut ended = Vec::with_capacity(self.leases.len());
         while let Some(((held, id, _), answer)) = self.leases.pop().zip(answers.pop()) {
             // A log or a recorder of metrics may panic. That must not affect the other leases.
-            drop(catch_unwind(AssertUnwindSafe(|| end_renewal(&driver, &held, id, answer, now))));
+            drop(catch_unwind(AssertUnwindSafe(|| end_renewal(&driver, &held, id, &answer, now))));
             ended.push(held);
         }
         driver.reschedule_all(&ended, now);
@@ -312,20 +312,19 @@ fn unanswered(driver: &Driver) -> Error {
     driver.error(ErrorKind::Backend, "renew", message).with_effect(Effect::Unknown)
 }
 
-fn end_renewal(driver: &Arc<Driver>, held: &Arc<HeldLease>, id: RenewalId, answer: Result<Renewal>, now: Moment) {
-    let granted = answer.as_ref().map(|renewal| renewal.ttl).map_err(Clone::clone);
+fn end_renewal(driver: &Arc<Driver>, held: &Arc<HeldLease>, id: RenewalId, answer: &Result<Renewal>, now: Moment) {
     let ended = held.end_renewal(id, answer, now);
-    if ended.needs_release {
+    if ended.cleanup == Cleanup::Release {
         driver.add_pending_release(PendingRelease::of_lease(held));
     }
-    if ended.is_lost {
+    if ended.phase.loss().is_some() {
         driver.finish_if_lost(held);
     }
     let key = &held.grant.claim.key;
-    match (granted, ended.margin) {
-        (Ok(granted), Some((remaining, ttl))) => driver.report.renewed(key, remaining, ttl.min(granted)),
+    match (answer, ended.margin) {
+        (Ok(renewal), Some(margin)) => driver.report.renewed(key, margin, ended.ttl.min(renewal.ttl)),
         (Ok(_), None) => {}
-        (Err(error), _) => driver.report.renewal_failed(key, &error),
+        (Err(error), _) => driver.report.renewal_failed(key, error),
     }
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use super::backoff::Backoff;
+use super::phase::{Event, Phase};
 use super::work::Work;
 use super::{STALL_TIMEOUT, Worker};
 use crate::backend::{Grant, Guarantees, Renewal};
@@ -12,7 +13,9 @@ use crate::{Effect, Error, ErrorKind, LossReason, Moment, Result, lease};
 
 #[derive(Debug)]
 pub(crate) struct LeaseState {
-    pub(crate) phase: Phase,
+    phase: Phase,
+    /// Why the work should stop. Jobs that outlive their guard see a release, however the lease ends later.
+    pub(crate) loss_for_work: Option<LossReason>,
     /// The instant until which the holder may act, unless `ends_at` is earlier.
     deadline: Moment,
     /// Until when the store keeps the entry: by its last answer, or by a later extension that may have been applied.
@@ -35,23 +38,27 @@ pub(crate) struct LeaseState {
     renewing: bool,
     pub(crate) work: Work,
     rare: Option<Box<Rare>>,
-    /// Whether a copy of an acquiring request may still be applied.
-    pub(crate) uncertain: bool,
-    /// Whether the keeper already has to release the lease.
-    pub(crate) release_pending: bool,
-    /// Whether the loss was handled.
-    finished: bool,
-    /// Whether waiting tasks must check the state again.
-    changed: bool,
-    /// How the lease has ended, until that is reported.
-    unreported: Option<HoldEnd>,
 }
 
+/// What becomes of the entry of a lost lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Phase {
-    Held,
-    Lost(LossReason),
-    Released,
+pub(crate) enum Cleanup {
+    /// It is gone, expires by itself, or is already being released.
+    NotNeeded,
+    /// It would outlive the lease, so the caller must schedule its release.
+    Release,
+}
+
+/// What follows from the answer to a renewal.
+pub(crate) struct EndedRenewal {
+    pub(crate) phase: Phase,
+    pub(crate) cleanup: Cleanup,
+    /// What was left of the lease; `None` if it had already ended.
+    pub(crate) margin: Option<Duration>,
+    /// The ttl that the holder wanted.
+    pub(crate) ttl: Duration,
+    /// The callers of `extend` that get this answer, once the mutex is unlocked.
+    pub(crate) callers: Vec<ExtensionReply>,
 }
 
 /// How a holder's time with a lock has ended.
@@ -75,14 +82,14 @@ pub(crate) struct PlannedEnd {
 
 impl PlannedEnd {
     /// The end after `delay`, if the store can keep a lock for that time.
-    pub(crate) fn after(delay: Duration, guarantees: &Guarantees) -> Option<Self> {
-        let (at, min_ttl) = (Moment::now().saturating_add(delay), guarantees.min_ttl);
+    pub(crate) fn after(delay: Duration, guarantees: &Guarantees, now: Moment) -> Option<Self> {
+        let (at, min_ttl) = (now.saturating_add(delay), guarantees.min_ttl);
         (guarantees.outlives_client && delay >= min_ttl).then_some(Self { at, min_ttl })
     }
 
     /// The ttl with which the store ends the lock on time; `None` if it has to be released now.
-    pub(crate) fn ttl(self) -> Option<Duration> {
-        Some(self.at.remaining()).filter(|left| !left.is_zero()).map(|left| left.max(self.min_ttl))
+    pub(crate) fn ttl(self, now: Moment) -> Option<Duration> {
+        (now < self.at).then(|| self.at.saturating_duration_since(now).max(self.min_ttl))
     }
 }
 
@@ -118,8 +125,6 @@ struct Rare {
     failure: Option<Failure>,
     /// Set when the holder has released a lock that stays held in the store for some time.
     planned_end: Option<PlannedEnd>,
-    /// Until when a lost lease is renewed for work that has yet to stop.
-    grace_ends: Option<Moment>,
 }
 
 /// Why the last renewal failed, and the pauses until the next ones.
@@ -130,7 +135,7 @@ struct Failure {
 }
 
 #[derive(Debug)]
-pub(crate) struct Extension {
+struct Extension {
     ttl: Duration,
     asked_at: Moment,
     /// The renewal that carries this extension.
@@ -140,28 +145,26 @@ pub(crate) struct Extension {
     answer: ExtensionReply,
 }
 
-type ExtensionReply = oneshot::Sender<ExtensionOutcome>;
-
-/// The result of an extension: success, or either its error or the reason of the loss.
-type ExtensionOutcome = Result<(), Result<Error, LossReason>>;
+type ExtensionReply = oneshot::Sender<Result<()>>;
 
 pub(crate) enum Extended {
     /// The deadline is earlier now. This needed no request.
     Shortened,
-    /// The result arrives with the next renewal.
-    Requested(oneshot::Receiver<ExtensionOutcome>),
+    /// The result arrives with the next renewal, unless the lease ends first.
+    Requested(oneshot::Receiver<Result<()>>),
 }
 
 impl LeaseState {
-    pub(crate) fn new(grant: &Grant, max_hold: Option<Duration>, uncertain: bool) -> Self {
+    pub(crate) fn new(grant: &Grant, max_hold: Option<Duration>, now: Moment) -> Self {
         let ttl = grant.claim.lease.ttl();
         let given = ttl.min(grant.ttl);
         Self {
             phase: Phase::Held,
+            loss_for_work: None,
             deadline: lease::deadline(grant.sent_at, given),
             kept_until: lease::deadline(grant.sent_at, grant.ttl),
             answered_at: grant.sent_at,
-            ends_at: max_hold.and_then(|limit| Some((Moment::now().checked_add(limit)?, LossReason::MaxHold))),
+            ends_at: max_hold.and_then(|limit| Some((now.checked_add(limit)?, LossReason::MaxHold))),
             ttl,
             longest: ttl,
             renewed: grant.claim.lease.is_renewed(),
@@ -170,11 +173,6 @@ impl LeaseState {
             renewing: false,
             work: Work::new(Worker::current()),
             rare: None,
-            uncertain,
-            release_pending: false,
-            finished: false,
-            changed: false,
-            unreported: None,
         }
     }
 
@@ -182,66 +180,54 @@ impl LeaseState {
         self.ends_at.map_or(self.deadline, |(end, _)| end.min(self.deadline))
     }
 
-    /// Why the lease is no longer held, as of the last [`expire`](Self::expire).
-    pub(crate) fn loss(&self) -> Option<LossReason> {
-        match self.phase {
-            Phase::Held => None,
-            Phase::Lost(reason) => Some(reason),
-            Phase::Released => Some(LossReason::Released),
-        }
+    /// The phase as of the last [`expire`](Self::expire).
+    pub(crate) fn phase(&self) -> Phase {
+        self.phase
+    }
+
+    /// The only way to change the phase. Returns whether it has changed.
+    pub(crate) fn apply(&mut self, event: Event) -> bool {
+        let Some(next) = self.phase.after(event) else { return false };
+        self.phase = next;
+        self.loss_for_work.get_or_insert_with(|| next.loss().unwrap_or(LossReason::Released));
+        true
     }
 
     /// Ends the lease if it is over by `now`.
     pub(crate) fn expire(&mut self, signalled: bool, now: Moment) {
         if signalled {
-            self.end(Phase::Lost(LossReason::NotHeld));
+            self.apply(Event::Lose(LossReason::NotHeld));
         } else if let Some((_, reason)) = self.ends_at.filter(|(end, _)| *end <= now) {
-            self.end(Phase::Lost(reason));
+            self.apply(Event::Lose(reason));
         } else if self.deadline <= now {
-            self.end(Phase::Lost(LossReason::Expired));
+            self.apply(Event::Lose(LossReason::Expired));
         }
     }
 
-    /// Ends the lease because its holder releases it. An earlier loss then counts as handled. With a planned end, the
-    /// lock stays held in the store until then.
-    pub(crate) fn release(&mut self, planned_end: Option<PlannedEnd>) {
-        if planned_end.is_some() {
+    /// Ends the lease because its holder releases it, and returns the phase before. With a planned end, the lock stays
+    /// held in the store until then, unless it was lost.
+    pub(crate) fn release(&mut self, planned_end: Option<PlannedEnd>) -> Phase {
+        let before = self.phase;
+        if planned_end.is_some() && before.loss().is_none() {
             self.rare().planned_end = planned_end;
         }
-        self.end(Phase::Released);
-        self.changed |= self.work.end_body();
-        self.finished = true;
+        self.apply(Event::Release);
+        self.work.end_body();
+        before
     }
 
-    /// Ends the lease, unless it has already ended: the first reason counts.
-    pub(crate) fn end(&mut self, phase: Phase) {
-        if self.phase != Phase::Held {
-            return;
-        }
-        self.phase = phase;
-        self.changed = true;
-        self.unreported = match phase {
-            Phase::Held => None,
-            Phase::Released | Phase::Lost(LossReason::Released) => Some(HoldEnd::Released),
-            Phase::Lost(LossReason::ShutDown) => Some(HoldEnd::ShutDown),
-            Phase::Lost(LossReason::Expired) if !self.renewed => Some(HoldEnd::Expired),
-            Phase::Lost(reason) => Some(HoldEnd::Lost(reason)),
-        };
+    pub(crate) fn hold_end(&self) -> Option<HoldEnd> {
+        Some(match self.phase.loss()? {
+            LossReason::Released => HoldEnd::Released,
+            LossReason::ShutDown => HoldEnd::ShutDown,
+            LossReason::Expired if !self.renewed => HoldEnd::Expired,
+            reason => HoldEnd::Lost(reason),
+        })
     }
 
-    /// Returns whether waiting tasks must check again, and an end to report, with the last error of a renewal.
-    pub(crate) fn take_changes(&mut self) -> (bool, Option<(HoldEnd, Option<Error>)>) {
-        let changed = std::mem::take(&mut self.changed);
-        let end = self.unreported.take().map(|end| match end {
-            HoldEnd::Lost(_) => (end, self.last_error().cloned()),
-            _ => (end, None),
-        });
-        (changed, end)
-    }
-
-    /// What is left until the deadline, regardless of `max_hold`, and the ttl that the holder wants.
-    pub(crate) fn margin(&self, now: Moment) -> (Duration, Duration) {
-        (self.deadline.saturating_duration_since(now), self.ttl)
+    /// What is left until the deadline, regardless of `max_hold`.
+    pub(crate) fn margin(&self, now: Moment) -> Duration {
+        self.deadline.saturating_duration_since(now)
     }
 
     /// When a task that waits for the loss has to check again: at the deadline, or earlier if a renewal or its answer
@@ -295,7 +281,6 @@ impl LeaseState {
             self.deadline = deadline;
             self.ttl = ttl;
             self.renew_at = now.saturating_add(ttl / 3);
-            self.changed = true;
             return Extended::Shortened;
         }
         let (answer, answered) = oneshot::channel();
@@ -303,52 +288,33 @@ impl LeaseState {
         Extended::Requested(answered)
     }
 
-    /// Handles a loss. Returns whether a release must be sent, and the extensions that will get no result. The caller
-    /// drops these after it has unlocked the mutex.
+    /// Handles a loss, if there is one.
     ///
     /// While work still runs, this only starts the `grace` and returns `None`. The guard releases the lock when the
     /// work has stopped. If the work does not stop, the entry expires.
-    pub(crate) fn take_loss(
-        &mut self,
-        has_sessions: bool,
-        grace: Duration,
-        now: Moment,
-    ) -> Option<(bool, Vec<Extension>)> {
-        let Phase::Lost(reason) = self.phase else { return None };
-        if self.work.is_running() && !self.finished && reason != LossReason::NotHeld && now < self.kept_until {
-            self.rare().grace_ends.get_or_insert_with(|| now.saturating_add(grace));
+    pub(crate) fn take_loss(&mut self, has_sessions: bool, grace: Duration, now: Moment) -> Option<Cleanup> {
+        let reason = self.phase.loss().filter(|_| self.phase != Phase::Releasing(LossReason::Released))?;
+        if self.work.is_running() && !self.phase.is_over() && reason != LossReason::NotHeld && now < self.kept_until {
+            self.apply(Event::BeginGrace { until: now.saturating_add(grace) });
             return None;
         }
-        let outlives = match reason {
+        Some(self.clean_up(match reason {
             LossReason::NotHeld => false,
             _ if self.work.is_running() => has_sessions,
             LossReason::Expired => has_sessions || self.deadline < self.kept_until,
             LossReason::MaxHold | LossReason::ShutDown | LossReason::Released => true,
-        };
-        let needs_release = outlives && !self.release_pending;
-        self.release_pending |= needs_release;
-        self.changed |= !self.finished;
-        self.finished = true;
-        Some((needs_release, self.take_extensions()))
+        }))
     }
 
-    /// The end of the grace, if the lease is lost and its entry is kept for work that has yet to stop.
-    fn grace_ends(&self) -> Option<Moment> {
-        self.rare.as_ref()?.grace_ends.filter(|_| !self.finished)
+    fn clean_up(&mut self, entry_outlives_lease: bool) -> Cleanup {
+        let is_new = self.apply(if entry_outlives_lease { Event::Release } else { Event::LetExpire });
+        if is_new && entry_outlives_lease { Cleanup::Release } else { Cleanup::NotNeeded }
     }
 
     /// Whether a lost lease is renewed once more during its grace. A lease that has expired is not.
     fn renews_in_grace(&self, now: Moment) -> bool {
-        let is_in_time = self.grace_ends().is_some_and(|end| self.renew_at.max(now) < end.min(self.kept_until));
-        is_in_time && self.renewed && self.phase != Phase::Lost(LossReason::Expired)
-    }
-
-    pub(crate) fn is_over(&self) -> bool {
-        match self.phase {
-            Phase::Held => false,
-            Phase::Lost(_) => self.finished,
-            Phase::Released => true,
-        }
+        let Phase::InGrace(reason, until) = self.phase else { return false };
+        self.renewed && reason != LossReason::Expired && self.renew_at.max(now) < until.min(self.kept_until)
     }
 
     pub(crate) fn is_renewing(&self) -> bool {
@@ -374,8 +340,9 @@ impl LeaseState {
             rare.extensions.retain(|extension| extension.sent_with.is_some() || !extension.answer.is_closed());
         }
         let soon = now.saturating_add(early.of(self.ttl));
-        let due = self.has_pending_extension() || (self.renewed && self.renew_at <= soon);
-        if (self.phase != Phase::Held && !self.renews_in_grace(now)) || self.renewing || !due {
+        let is_held = self.phase.loss().is_none();
+        let due = (is_held && self.has_pending_extension()) || (self.renewed && self.renew_at <= soon);
+        if (!is_held && !self.renews_in_grace(now)) || self.renewing || !due {
             return None;
         }
         self.renewals += 1;
@@ -393,17 +360,12 @@ impl LeaseState {
         self.rare.as_ref().map_or(self.longest, |rare| self.longest.max(rare.carried))
     }
 
-    /// Handles the answer to a renewal. Returns whether a release must be sent because a late renewal made the entry
-    /// outlive a lost lease, and the results of the extensions that the renewal carried.
-    pub(crate) fn end_renewal(
-        &mut self,
-        id: RenewalId,
-        answer: Result<Renewal>,
-        now: Moment,
-    ) -> (bool, Vec<(ExtensionReply, ExtensionOutcome)>) {
+    /// Handles the answer to a renewal.
+    pub(crate) fn end_renewal(&mut self, id: RenewalId, answer: &Result<Renewal>, now: Moment) -> EndedRenewal {
+        let (is_held, ttl) = (self.phase.loss().is_none(), self.ttl);
+        let margin = is_held.then(|| self.margin(now));
         let ended = self.is_renewed_by(id).then(|| self.ttl_in_flight());
         self.renewing &= ended.is_none();
-        self.changed = true;
         if let Some(ttl) = ended
             && answer.as_ref().err().is_none_or(|error| error.effect() == Effect::Unknown)
         {
@@ -413,49 +375,35 @@ impl LeaseState {
             self.send_extensions_again(id);
         }
         let mut answered = Vec::new();
-        if let Some(rare) = &mut self.rare {
+        if let Some(rare) = self.rare.as_mut().filter(|_| is_held) {
             answered.extend(rare.extensions.extract_if(.., |extension| extension.sent_with == Some(id)));
         }
         let extended = answered.iter().rfind(|extension| !extension.replaced).map(|extension| extension.ttl);
-        let (outcome, needs_release) = match (self.loss(), answer) {
-            (Some(reason), answer) if self.work.is_running() => {
-                self.note_answer_in_grace(answer, now);
-                (Err(Err(reason)), false)
-            }
-            (Some(reason), answer) => {
-                let outlives = answer.is_ok() || self.deadline < self.kept_until;
-                let needs_release = outlives && reason != LossReason::Released && !self.release_pending;
-                self.release_pending |= needs_release;
-                (Err(Err(reason)), needs_release)
-            }
-            (None, Ok(renewal)) if ended.is_none() && renewal.sent_at < self.answered_at => {
-                self.apply_overtaken(&renewal, now);
-                (Ok(()), false)
-            }
-            (None, Ok(renewal)) => {
-                self.restart(renewal, extended, now);
-                (Ok(()), false)
-            }
-            (None, Err(error)) => {
+        let mut cleanup = Cleanup::NotNeeded;
+        match answer {
+            _ if !is_held && self.work.is_running() => self.note_answer_in_grace(answer, now),
+            _ if !is_held => cleanup = self.clean_up(answer.is_ok() || self.deadline < self.kept_until),
+            Ok(renewal) if ended.is_none() && renewal.sent_at < self.answered_at => self.apply_overtaken(renewal, now),
+            Ok(renewal) => self.restart(*renewal, extended, now),
+            Err(error) => {
                 let backoff = self.take_failure().map(|failure| failure.backoff);
-                let given = self.given();
-                let mut backoff = backoff.unwrap_or_else(|| Backoff::of_renewal(given));
+                let mut backoff = backoff.unwrap_or_else(|| Backoff::of_renewal(self.given()));
                 if error.kind() == ErrorKind::Lost {
-                    self.end(Phase::Lost(LossReason::NotHeld));
+                    self.apply(Event::Lose(LossReason::NotHeld));
                 } else if ended.is_some() {
                     self.renew_at = now.saturating_add(backoff.pause());
                 }
                 self.rare().failure = Some(Failure { error: error.clone(), backoff });
-                (Err(Ok(error)), false)
             }
-        };
-        (needs_release, answered.into_iter().map(|extension| (extension.answer, outcome.clone())).collect())
+        }
+        let callers = answered.into_iter().map(|extension| extension.answer).collect();
+        EndedRenewal { phase: self.phase, cleanup, margin, ttl, callers }
     }
 
     /// Handles the answer to a renewal during the grace. It moves the end of the entry, but not the holder's deadline.
-    fn note_answer_in_grace(&mut self, answer: Result<Renewal>, now: Moment) {
+    fn note_answer_in_grace(&mut self, answer: &Result<Renewal>, now: Moment) {
         match answer {
-            Ok(renewal) => self.note_renewal(renewal, now),
+            Ok(renewal) => self.note_renewal(*renewal, now),
             Err(error) if error.kind() == ErrorKind::Lost => self.kept_until = now,
             Err(_) => self.renew_at = now.saturating_add(self.given() / 10),
         }
@@ -469,7 +417,6 @@ impl LeaseState {
         self.renewing = false;
         self.note_sent(ttl, now);
         self.send_extensions_again(id);
-        self.changed = true;
     }
 
     /// Whether the answer comes from a request that was sent before `extend` was called. A backend may pass on such a
@@ -477,7 +424,7 @@ impl LeaseState {
     /// here, because the extension might otherwise be repeated for ever.
     fn predates_extension(&self, id: RenewalId, renewal: &Renewal) -> bool {
         let is_later = |extension: &Extension| extension.sent_with == Some(id) && renewal.sent_at < extension.asked_at;
-        self.phase == Phase::Held && self.answered_at < renewal.sent_at && self.extensions().iter().any(is_later)
+        self.answered_at < renewal.sent_at && self.extensions().iter().any(is_later)
     }
 
     fn send_extensions_again(&mut self, id: RenewalId) {
@@ -541,21 +488,16 @@ impl LeaseState {
     /// When the keeper has to handle the lease next. `None` if it has ended and no renewal is in flight.
     pub(crate) fn next_due(&self, now: Moment) -> Option<Moment> {
         let end = self.deadline();
-        if self.is_over() {
-            return self.is_renewing().then_some(Moment::NEVER);
-        }
-        if self.grace_ends().is_some() {
-            return Some(if !self.renewing && self.renews_in_grace(now) { self.renew_at } else { self.kept_until });
-        }
-        if self.phase != Phase::Held {
-            return Some(end);
-        }
-        Some(match (self.renewing, !self.has_pending_extension(), self.renewed) {
+        Some(match self.phase {
+            Phase::Expiring(_) | Phase::Releasing(_) => return self.renewing.then_some(Moment::NEVER),
+            Phase::InGrace(..) if !self.renewing && self.renews_in_grace(now) => self.renew_at,
+            Phase::InGrace(..) => self.kept_until,
+            Phase::Lost(_) => end,
             // Stay due during the renewal, so that a keeper that stalls meanwhile counts as late.
-            (true, _, _) => end.min(now.saturating_add(STALL_TIMEOUT)),
-            (false, true, false) => end,
-            (false, true, true) => end.min(self.renew_at),
-            (false, false, _) => end.min(now),
+            Phase::Held | Phase::LeftToJobs if self.renewing => end.min(now.saturating_add(STALL_TIMEOUT)),
+            Phase::Held | Phase::LeftToJobs if self.has_pending_extension() => end.min(now),
+            Phase::Held | Phase::LeftToJobs if self.renewed => end.min(self.renew_at),
+            Phase::Held | Phase::LeftToJobs => end,
         })
     }
 
@@ -565,10 +507,6 @@ impl LeaseState {
 
     fn extensions(&self) -> &[Extension] {
         self.rare.as_ref().map_or(&[], |rare| &rare.extensions)
-    }
-
-    fn take_extensions(&mut self) -> Vec<Extension> {
-        self.rare.as_mut().map(|rare| std::mem::take(&mut rare.extensions)).unwrap_or_default()
     }
 
     fn take_failure(&mut self) -> Option<Failure> {

@@ -6,7 +6,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Driver, HeldLease, Worker};
+use super::{Driver, HeldLease, Work, Worker};
 use crate::{LockKey, Mode, Moment};
 
 /// After this time, a task that waits for its own lock gets a warning.
@@ -45,7 +45,7 @@ pub(super) async fn warn_of_long_wait(driver: &Driver, key: &LockKey) -> Infalli
     if driver.queue.is_filled(key, Mode::Exclusive) {
         let since = Moment::now();
         tokio::time::sleep(LONG_WAIT).await;
-        if own_lease(driver, key, since).is_some_and(|held| held.take_warning()) {
+        if own_lease(driver, key, since).is_some_and(|held| held.work(Work::take_warning)) {
             driver.report.waits_for_itself(key);
         }
     }

@@ -48,7 +48,7 @@ enum Target {
 
 impl PendingRelease {
     pub(super) fn of_lease(held: &Arc<HeldLease>) -> Self {
-        Self::new(Target::Lease(Arc::clone(held)), held.longest_ttl(), held.is_uncertain())
+        Self::new(Target::Lease(Arc::clone(held)), held.longest_ttl(), held.uncertain)
     }
 
     pub(super) fn of_grant(grant: Grant, uncertain: bool) -> Self {
@@ -67,7 +67,7 @@ impl PendingRelease {
             held.note_answer(*answer);
         }
         match answer {
-            Ok(_) if held.is_uncertain() => {
+            Ok(_) if held.uncertain => {
                 Some(Self::of_claim(held.grant.claim.clone()).after(held.planned_end().map(|end| end.at)))
             }
             Ok(_) => None,
@@ -202,28 +202,33 @@ pub(super) struct ReleaseAttempt {
     /// The number of the keeper that sends it.
     pub(super) number: u64,
     pub(super) id: u64,
-    /// What is still pending after the attempt; `None` while the attempt runs.
-    pub(super) left: Option<Option<PendingRelease>>,
+    pub(super) outcome: Outcome,
+}
+
+pub(super) enum Outcome {
+    /// The call was dropped or has panicked, so the release is still pending.
+    Interrupted,
+    Settled,
+    Unsettled(Box<PendingRelease>),
 }
 
 impl ReleaseAttempt {
     pub(super) fn end(mut self, left: Option<PendingRelease>) {
-        self.left = Some(left);
+        self.outcome = left.map(Box::new).map_or(Outcome::Settled, Outcome::Unsettled);
     }
 }
 
 impl Drop for ReleaseAttempt {
     fn drop(&mut self) {
         let mut state = self.driver.state();
-        let left = match self.left.take() {
-            Some(None) => None,
+        let left = match std::mem::replace(&mut self.outcome, Outcome::Settled) {
+            Outcome::Settled => None,
             // A late call may have acquired something after the next keeper had already sent its release.
-            Some(Some(late)) if state.pending_releases.get(self.id).is_none() => Some(late),
+            Outcome::Unsettled(late) if state.pending_releases.get(self.id).is_none() => Some(*late),
             // Another keeper has taken it over.
             _ if !state.keeper.is_current(self.number) => return,
-            Some(left) => left,
-            // The call was dropped or panicked, so the release is still pending.
-            None => state
+            Outcome::Unsettled(left) => Some(*left),
+            Outcome::Interrupted => state
                 .pending_releases
                 .get(self.id)
                 .cloned()

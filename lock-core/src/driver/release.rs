@@ -26,8 +26,7 @@ pub(crate) async fn release_lease(
     retry_for: Duration,
 ) -> Result<Release> {
     let _blocks_shutdown = InFlight::of(driver);
-    let was_held = driver.end_hold(&held, planned_end);
-    held.mark_release_pending();
+    let was_held = driver.end_hold(&held, planned_end).loss().is_none();
     let mut release = ReleaseCall { driver, held: &held, call: None, is_over: false };
     let answer = release.run(was_held, retry_for).await;
     release.is_over = true;
@@ -149,7 +148,7 @@ pub(crate) async fn release_lease_after(
 ) -> Result<Release> {
     if delay.is_zero() {
         release_lease(driver, held, None, retry_for).await
-    } else if let Some(end) = PlannedEnd::after(delay, &guarantees) {
+    } else if let Some(end) = PlannedEnd::after(delay, &guarantees, Moment::now()) {
         release_lease(driver, held, Some(end), retry_for).await
     } else {
         keep_until(driver, held, Moment::now().saturating_add(delay)).await

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use super::lease_state::PlannedEnd;
 use super::{Driver, HeldLease};
 use crate::backend::Renew;
-use crate::{Effect, ErrorKind, Release, Result};
+use crate::{Effect, ErrorKind, Moment, Release, Result};
 
 /// Sends one release, or the last renewal if the lock stays held until a planned end. Afterwards the next task of this
 /// process may contend, whatever the result.
@@ -16,7 +15,7 @@ pub(super) async fn send_release(driver: &Driver, held: &HeldLease) -> Result<Re
         Box::pin(held.renewal_ended()).await;
     }
     let _freed = OnDrop(|| held.leave_queue());
-    if let Some(ttl) = held.planned_end().and_then(PlannedEnd::ttl) {
+    if let Some(ttl) = held.planned_end().and_then(|end| end.ttl(Moment::now())) {
         return Box::pin(renew_last(driver, held, ttl)).await;
     }
     held.begin_release();

@@ -59,9 +59,8 @@ impl Work {
         (self.holder, self.has_body) = (worker, true);
     }
 
-    /// Returns whether there was a body.
-    pub(crate) fn end_body(&mut self) -> bool {
-        std::mem::take(&mut self.has_body)
+    pub(crate) fn end_body(&mut self) {
+        self.has_body = false;
     }
 
     /// Adds a job, or records its worker.
@@ -96,7 +95,7 @@ impl Work {
         self.holder == worker && self.guard == GuardState::Kept
     }
 
-    /// Returns true only the first time.
+    /// Returns true only the first time, so that a holder that waits for itself gets one warning.
     pub(crate) fn take_warning(&mut self) -> bool {
         !std::mem::replace(&mut self.is_warned, true)
     }

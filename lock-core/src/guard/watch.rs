@@ -120,12 +120,11 @@ impl Watch {
         let extended = self.held.extend(ttl).map_err(|reason| self.lost_error("extend", reason))?;
         driver.reschedule(&self.held);
         let Extended::Requested(answer) = extended else { return Ok(()) };
-        // The store may have applied the extension.
-        let lost = |reason| self.lost_error("extend", reason).with_effect(Effect::Unknown);
         tokio::select! {
             biased;
-            Ok(answer) = answer => answer.map_err(|failed| failed.unwrap_or_else(lost)),
-            reason = self.lost() => Err(lost(reason)),
+            Ok(answer) = answer => answer,
+            // The store may have applied the extension.
+            reason = self.lost() => Err(self.lost_error("extend", reason).with_effect(Effect::Unknown)),
             never = driver.supervisor().supervise(Some(STALL_TIMEOUT)) => match never {},
         }
     }

@@ -5,7 +5,8 @@ use proptest::sample::select;
 
 use super::{ms, seeded};
 use crate::backend::{Claim, Grant, Renewal};
-use crate::driver::lease_state::{Early, Extended, LeaseState, Phase, RenewalId};
+use crate::driver::lease_state::{Cleanup, Early, Extended, LeaseState, RenewalId};
+use crate::driver::phase::Event;
 use crate::{Effect, Error, ErrorKind, Lease, LockKey, LossReason, Moment, Owner};
 
 /// All times are milliseconds since the acquiring request was sent.
@@ -151,7 +152,6 @@ struct Pair {
     /// An extension is forgotten if nothing waits for its answer.
     callers: Vec<Extended>,
     releases: usize,
-    reported_ends: usize,
 }
 
 impl Pair {
@@ -169,8 +169,8 @@ impl Pair {
             renew_by: given.div_ceil(3),
             ..Model::default()
         };
-        let state = LeaseState::new(&grant, max_hold.map(ms), false);
-        Self { start, state, model, callers: Vec::new(), releases: 0, reported_ends: 0 }
+        let state = LeaseState::new(&grant, max_hold.map(ms), start);
+        Self { start, state, model, callers: Vec::new(), releases: 0 }
     }
 
     fn at(&self, time: Millis) -> Moment {
@@ -215,9 +215,9 @@ impl Pair {
             }
             Step::End(reason) => {
                 match reason {
-                    LossReason::Released => self.state.release(None),
+                    LossReason::Released => _ = self.state.release(None),
                     LossReason::NotHeld => self.state.expire(true, now),
-                    _ => self.state.end(Phase::Lost(reason)),
+                    _ => _ = self.state.apply(Event::Lose(reason)),
                 }
                 model.loss.get_or_insert(reason);
             }
@@ -246,16 +246,15 @@ impl Pair {
             Reply::NotHeld => error(ErrorKind::Lost, Effect::None),
         };
         let is_granted = answer.is_ok();
-        let (needs_release, outcomes) = self.state.end_renewal(request.id, answer, self.at(self.model.now));
-        self.releases += usize::from(needs_release);
-        let outcomes: Vec<_> = outcomes.iter().map(|(_, outcome)| outcome.is_ok()).collect();
+        let ended = self.state.end_renewal(request.id, &answer, self.at(self.model.now));
+        self.releases += usize::from(ended.cleanup == Cleanup::Release);
         let model = &mut self.model;
         if let Some(loss) = model.loss {
-            assert!(!outcomes.contains(&true), "a lost lease is not extended");
+            assert!(ended.callers.is_empty(), "a lost lease is not extended");
             assert!(!is_granted || loss == LossReason::Released || self.releases == 1, "the entry outlives the lease");
             return;
         }
-        assert_eq!(outcomes, vec![is_granted; request.extensions]);
+        assert_eq!(ended.callers.len(), request.extensions);
         let extended = model.extensions.drain(..request.extensions).rfind(|(_, counts)| *counts).map(|(ttl, _)| ttl);
         match reply {
             Reply::Granted(share) => model.grant(request, request.ttl * share / 100, extended),
@@ -268,15 +267,12 @@ impl Pair {
     fn compare(&mut self) {
         self.model.expire();
         let (model, now) = (&self.model, self.at(self.model.now));
-        assert_eq!(self.state.loss(), model.loss);
+        assert_eq!(self.state.phase().loss(), model.loss);
         assert_eq!(self.state.deadline().saturating_duration_since(self.start), ms(model.end()));
         assert_eq!(self.state.is_renewing(), model.in_flight.is_some());
-        self.reported_ends += usize::from(self.state.take_changes().1.is_some());
-        assert_eq!(self.reported_ends, usize::from(model.loss.is_some()), "an end is reported once");
+        assert_eq!(self.state.hold_end().is_some(), model.loss.is_some());
 
-        self.releases += usize::from(
-            self.state.take_loss(false, ms(0), Moment::now()).is_some_and(|(needs_release, _)| needs_release),
-        );
+        self.releases += usize::from(self.state.take_loss(false, ms(0), now) == Some(Cleanup::Release));
         let outlives = match model.loss {
             Some(LossReason::Expired) => model.deadline < model.confirmed.1,
             loss => matches!(loss, Some(LossReason::MaxHold | LossReason::ShutDown)),
@@ -296,9 +292,8 @@ impl Pair {
     }
 }
 
-/// The time is paused, because `max_hold` counts from the clock.
-#[tokio::test(start_paused = true)]
-async fn a_lease_follows_its_model() {
+#[test]
+fn a_lease_follows_its_model() {
     let max_holds = proptest::option::weighted(0.2, ttls());
     let grants = (ttls(), shares(), any::<bool>(), max_holds);
     let lives = prop::collection::vec(steps(), 0..40);
@@ -320,16 +315,16 @@ fn an_overtaken_renewal_may_have_shortened_the_lease() {
     let at = |millis| start.saturating_add(ms(millis));
     let overtaken = |lease: Lease| {
         let claim = Claim::new(LockKey::new("k").unwrap(), Owner::random(), lease);
-        let mut state = LeaseState::new(&Grant::new(claim, start, lease.ttl()), None, false);
+        let mut state = LeaseState::new(&Grant::new(claim, start, lease.ttl()), None, start);
         let _first = state.extend(ms(9_000), at(3_000));
         let (old, ttl) = state.begin_renewal(at(3_000), Early::Usual).unwrap();
         assert_eq!(ttl, ms(9_000));
         state.forget_renewal(at(5_000));
         let _second = state.extend(ms(60_000), at(5_000));
         let (new, ttl) = state.begin_renewal(at(5_000), Early::Usual).unwrap();
-        state.end_renewal(new, Ok(Renewal::new(at(5_000), ttl)), at(5_000));
+        state.end_renewal(new, &Ok(Renewal::new(at(5_000), ttl)), at(5_000));
         assert!(state.deadline() > at(60_000));
-        state.end_renewal(old, Ok(Renewal::new(at(3_000), ms(9_000))), at(6_000));
+        state.end_renewal(old, &Ok(Renewal::new(at(3_000), ms(9_000))), at(6_000));
         state
     };
     assert_eq!(overtaken(Lease::renewed(ms(8_000))).next_due(start), Some(at(6_000)), "it is renewed at once");
@@ -342,11 +337,11 @@ fn an_extension_is_sent_again_after_the_late_reply_to_an_earlier_renewal() {
     let at = |millis| start.saturating_add(ms(millis));
     let claim = Claim::new(LockKey::new("k").unwrap(), Owner::random(), Lease::renewed(ms(10_000)));
     for (second_sent_at, deadline) in [(6_000, 10_948), (3_000, 7_948)] {
-        let mut state = LeaseState::new(&Grant::new(claim.clone(), start, ms(10_000)), None, false);
+        let mut state = LeaseState::new(&Grant::new(claim.clone(), start, ms(10_000)), None, start);
         let _extension = state.extend(ms(5_000), at(5_000));
         let answered = [3_000, second_sent_at].map(|sent_at| {
             let (id, ttl) = state.begin_renewal(at(6_000), Early::Usual).unwrap();
-            state.end_renewal(id, Ok(Renewal::new(at(sent_at), ttl)), at(6_000)).1.len()
+            state.end_renewal(id, &Ok(Renewal::new(at(sent_at), ttl)), at(6_000)).callers.len()
         });
         assert_eq!((answered, state.deadline()), ([0, 1], at(deadline)));
     }
@@ -354,15 +349,15 @@ fn an_extension_is_sent_again_after_the_late_reply_to_an_earlier_renewal() {
 
 #[test]
 fn an_expired_lease_is_released_only_if_its_unanswered_renewal_asked_for_a_longer_ttl() {
-    for (ttl, needs_release) in [(9_000, false), (9_001, true)] {
+    for (ttl, cleanup) in [(9_000, Cleanup::NotNeeded), (9_001, Cleanup::Release)] {
         let start = Moment::now();
         let at = |millis| start.saturating_add(ms(millis));
         let claim = Claim::new(LockKey::new("k").unwrap(), Owner::random(), Lease::renewed(ms(9_000)));
-        let mut state = LeaseState::new(&Grant::new(claim, start, ms(9_000)), None, false);
+        let mut state = LeaseState::new(&Grant::new(claim, start, ms(9_000)), None, start);
         let _extension = state.extend(ms(ttl), at(3_000));
         state.begin_renewal(at(3_000), Early::Usual).unwrap();
         state.forget_renewal(at(5_000));
-        state.end(Phase::Lost(LossReason::Expired));
-        assert_eq!(state.take_loss(false, ms(0), Moment::now()).unwrap().0, needs_release, "{ttl}");
+        state.apply(Event::Lose(LossReason::Expired));
+        assert_eq!(state.take_loss(false, ms(0), at(9_000)), Some(cleanup), "{ttl}");
     }
 }
