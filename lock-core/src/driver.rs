@@ -162,6 +162,7 @@ impl Driver {
             self.wake_keeper_at(&mut state, due);
         }
         if held.grant.loss.is_some() {
+            state.watchdog.listens = true;
             state.unwatched_signals.push(Arc::clone(held));
             self.wake_keeper_at(&mut state, now);
         }

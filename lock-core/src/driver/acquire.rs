@@ -335,10 +335,9 @@ impl<'a> Acquisition<'a> {
         }
         let entry = self.entry.take().expect("the entry is kept until the lease takes it");
         let uncertain = std::mem::take(&mut self.uncertain);
-        let (driver, wait) = (self.driver, wanted_at.unwrap_or(grant.sent_at)..now);
-        let held =
-            HeldLease::new(driver.new_id(), grant, wait, driver.options.max_hold, entry, uncertain, &driver.report);
-        driver.track(&held, now);
+        let wait = wanted_at.unwrap_or(grant.sent_at)..now;
+        let held = HeldLease::new(self.driver, grant, wait, entry, uncertain);
+        self.driver.track(&held, now);
         Ok(held)
     }
 

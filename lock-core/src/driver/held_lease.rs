@@ -14,7 +14,7 @@ use super::phase::{Event, Phase};
 use super::queue::{LocalQueue, QueueEntry};
 use super::report::Reporter;
 use super::work::Work;
-use super::{GuardState, Worker};
+use super::{Dependant, Driver, GuardState, Worker};
 use crate::backend::{Grant, LossSignal, Renewal};
 use crate::{Effect, Error, LossReason, Moment, Release, Result};
 
@@ -45,6 +45,8 @@ struct HeldState {
     queue: Option<Arc<LocalQueue>>,
     /// Counts the lock as held in the metrics, until the lease ends.
     counted: Option<GaugeGuard>,
+    /// The holder's runtime, while it may have to receive a loss signal.
+    listener: Option<Dependant>,
     /// When the lease has ended.
     ended_at: Option<Moment>,
     /// The lease's bucket in the schedule.
@@ -56,23 +58,22 @@ struct HeldState {
 impl HeldLease {
     /// Creates the lease of `grant`, which takes over the `entry` in the local queue.
     pub(crate) fn new(
-        id: u64,
+        driver: &Arc<Driver>,
         grant: Grant,
         Range { start: wanted_at, end: granted_at }: Range<Moment>,
-        max_hold: Option<Duration>,
         entry: QueueEntry,
         uncertain: bool,
-        report: &Arc<Reporter>,
     ) -> Arc<Self> {
         let state = HeldState {
-            lease: LeaseState::new(&grant, max_hold, granted_at),
+            lease: LeaseState::new(&grant, driver.options.max_hold, granted_at),
             queue: Some(Arc::clone(&entry.queue)),
-            counted: Some(report.held()),
+            counted: Some(driver.report.held()),
+            listener: grant.loss.as_ref().and_then(|_| Dependant::current(driver)),
             ended_at: None,
             bucket: None,
             releases: 0,
         };
-        let (had_turn, report) = (entry.has_turn(), Arc::downgrade(report));
+        let (id, had_turn, report) = (driver.new_id(), entry.has_turn(), Arc::downgrade(&driver.report));
         let (state, changed) = (Mutex::new(state), Notify::new());
         let held = Arc::new(Self { id, grant, wanted_at, granted_at, uncertain, had_turn, state, changed, report });
         entry.hold(&held);
@@ -330,8 +331,7 @@ impl HeldLease {
         let changed = lease.phase() != phase || lease.deadline() < deadline || (was_renewing && !lease.is_renewing());
         let end = lease.hold_end().filter(|_| phase.loss().is_none()).map(|end| (end, lease.last_error().cloned()));
         if end.is_some() {
-            state.ended_at = Some(now);
-            state.counted = None;
+            (state.ended_at, state.counted, state.listener) = (Some(now), None, None);
         }
         drop(state);
         if changed {

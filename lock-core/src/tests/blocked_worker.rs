@@ -1,4 +1,4 @@
-//! Tests of renewals while a task blocks its thread. The leases are long, and an extension makes a renewal due.
+//! Tests of leases while a task blocks its thread. The leases are long, and an extension makes a renewal due.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -10,6 +10,7 @@ use tokio::runtime::Runtime;
 use super::runtimes::{current_thread, workers};
 use super::store::{Step, Store};
 use super::{ms, pass};
+use crate::backend::LossSignal;
 use crate::{Lease, LockGuard, Locks, Options};
 
 const LONG: Duration = Duration::from_secs(600);
@@ -46,6 +47,29 @@ fn a_free_worker_takes_over_the_timers() {
     let store = Store::new();
     store.always("renew", Step::Slow(ms(300), ms(0)));
     run_blocked(&workers(4), &locks(&store, Options::new()), pass(ms(100)));
+}
+
+/// A timer stands for the socket on which the store announces the loss.
+#[test]
+fn a_free_worker_receives_a_loss_wherever_the_keeper_runs() {
+    let other = workers(1);
+    for options in
+        [Options::new(), Options::new().with_keeper_thread(), Options::new().with_keeper_on(other.handle().clone())]
+    {
+        let (runtime, store, signal) = (workers(4), Store::new(), LossSignal::new());
+        store.set_signal(&signal);
+        let lock = locks(&store, options).lock("k").unwrap().with_lease(Lease::fixed(LONG));
+        let task = runtime.spawn(async move {
+            let guard = lock.acquire().await.unwrap();
+            tokio::spawn(async move {
+                pass(ms(400)).await;
+                signal.fire();
+            });
+            pass(ms(200)).await;
+            block_until("the holder learns of its loss", || !guard.is_held());
+        });
+        runtime.block_on(task).unwrap();
+    }
 }
 
 #[test]

@@ -150,17 +150,17 @@ impl Store {
     }
 
     /// Adds this signal to every later grant.
-    pub(super) fn set_signal(&self, signal: &LossSignal) {
+    pub(crate) fn set_signal(&self, signal: &LossSignal) {
         self.state().signal = Some(signal.clone());
     }
 
     /// Sets the steps of the next calls of `operation`.
-    pub(super) fn script(&self, operation: &'static str, steps: impl IntoIterator<Item = Step>) {
+    pub(crate) fn script(&self, operation: &'static str, steps: impl IntoIterator<Item = Step>) {
         self.state().steps.entry(operation).or_default().extend(steps);
     }
 
     /// Sets the step of every call of `operation` that has no step in the script.
-    pub(crate) fn always(&self, operation: &'static str, step: Step) {
+    pub(super) fn always(&self, operation: &'static str, step: Step) {
         self.state().default_steps.insert(operation, step);
     }
 

@@ -3,7 +3,7 @@
 //! One task that blocks its thread can stop the keeper, although tokio's other workers are idle. They do not take over
 //! the timers and sockets until something wakes them, and the keeper may be [reserved](crate::backend::MovableTask) for
 //! the blocked worker. So the watchdog spawns a task on the runtime. That wakes an idle worker, which moves the keeper
-//! to itself.
+//! to itself, and from then on reads the sockets.
 //!
 //! The watchdog renews nothing, so the leases of a runtime without a free worker still run out. It ignores
 //! `current_thread` runtimes, which have no second worker, and whose clock a test may have paused.
@@ -22,6 +22,10 @@ use crate::{Moment, runtime_thread};
 /// How late a keeper may be. The watchdog checks a busy keeper at most once in this time.
 const TOLERANCE: Duration = Duration::from_millis(50);
 
+/// How often a worker is woken while a lock is held whose loss the store can announce. Nothing else shows that such a
+/// message lies unread in its socket.
+const LISTEN_INTERVAL: Duration = Duration::from_millis(250);
+
 /// The watchdog of one `Locks`. Its task ends when this is dropped.
 #[derive(Default)]
 pub(crate) struct Watchdog {
@@ -29,14 +33,16 @@ pub(crate) struct Watchdog {
     wake: Arc<Notify>,
     /// When the keeper is expected to run. The watchdog checks `TOLERANCE` later.
     due: Option<Moment>,
-    /// The runtimes of the [`Dependant`]s, and how many each has.
-    dependants: Vec<(Handle, usize)>,
+    /// The runtimes of the [`Dependant`]s.
+    dependants: Vec<Weak<Handle>>,
+    /// Whether the backend's grants have loss signals.
+    pub(crate) listens: bool,
 }
 
 impl Watchdog {
     /// Starts the watchdog, unless it runs or `runtime` needs none.
     pub(super) fn start(driver: &Arc<Driver>, runtime: &Handle) {
-        if !is_needed(driver, runtime) || driver.state().watchdog.task.is_some() {
+        if !is_needed(runtime) || driver.state().watchdog.task.is_some() {
             return;
         }
         let thread = runtime_thread::shared().inspect_err(|error| {
@@ -60,39 +66,30 @@ impl Watchdog {
     }
 }
 
-/// Registers the runtime of a task or job that depends on the keeper. While that task blocks, it cannot replace a
-/// stalled keeper. So the watchdog lets another worker of the same runtime replace it.
+/// Registers the runtime of a task or job that depends on the keeper or on a loss signal. While that task blocks, the
+/// watchdog wakes another worker of the same runtime, which reads the sockets and replaces a stalled keeper.
+#[derive(Debug)]
 pub(crate) struct Dependant {
-    driver: Arc<Driver>,
-    runtime: Id,
+    _runtime: Arc<Handle>,
 }
 
 impl Dependant {
     pub(crate) fn current(driver: &Arc<Driver>) -> Option<Self> {
-        let handle = Handle::try_current().ok().filter(|runtime| is_needed(driver, runtime))?;
-        let (mut state, runtime) = (driver.state(), handle.id());
-        if state.watchdog.task.is_none() {
-            drop(state);
-            Watchdog::start(driver, &handle);
-            state = driver.state();
+        let handle = Handle::try_current().ok().filter(is_needed)?;
+        Watchdog::start(driver, &handle);
+        let mut state = driver.state();
+        if state.watchdog.due.is_none() || state.watchdog.listens {
+            state.watchdog.expect_keeper(Moment::now());
         }
-        match state.watchdog.dependants.iter_mut().find(|(known, _)| known.id() == runtime) {
-            Some((_, count)) => *count += 1,
-            None => state.watchdog.dependants.push((handle, 1)),
-        }
-        if let Some(due) = state.keeper_due().filter(|_| state.watchdog.due.is_none()) {
-            state.watchdog.expect_keeper(due);
-        }
-        Some(Self { driver: Arc::clone(driver), runtime })
-    }
-}
-
-impl Drop for Dependant {
-    fn drop(&mut self) {
-        self.driver.state().watchdog.dependants.retain_mut(|(runtime, count)| {
-            *count -= usize::from(runtime.id() == self.runtime);
-            *count > 0
+        let dependants = &mut state.watchdog.dependants;
+        let known = dependants.iter().filter_map(Weak::upgrade).find(|known| known.id() == handle.id());
+        let runtime = known.unwrap_or_else(|| {
+            let new = Arc::new(handle);
+            dependants.retain(|known| known.strong_count() > 0);
+            dependants.push(Arc::downgrade(&new));
+            new
         });
+        Some(Self { _runtime: runtime })
     }
 }
 
@@ -106,7 +103,7 @@ async fn watch(driver: Weak<Driver>, wake: Arc<Notify>) {
     }
 }
 
-/// Spawns a [`rescue`] if the keeper is late, or if the reply to a renewal may lie unread in its socket.
+/// Spawns a [`rescue`] if the keeper is late, or if the reply to a renewal or a loss may lie unread in its socket.
 /// Returns the new [`Watchdog::due`].
 fn check(driver: &Arc<Driver>, rescues: &mut Vec<(Id, AbortHandle)>) -> Option<Moment> {
     let (mut state, now) = (driver.state(), Moment::now());
@@ -114,14 +111,20 @@ fn check(driver: &Arc<Driver>, rescues: &mut Vec<(Id, AbortHandle)>) -> Option<M
         return state.watchdog.due;
     }
     state.watchdog.due = state.keeper_due();
-    let late = now.saturating_duration_since(state.watchdog.due?);
-    if late < TOLERANCE && !state.keeper.is_renewing {
+    // A keeper has no plan while it works.
+    let keeper_due = state.watchdog.due.unwrap_or(Moment::NEVER);
+    let late = now.saturating_duration_since(keeper_due);
+    let next = if late >= TOLERANCE || state.keeper.is_renewing {
+        now.saturating_add(late.min(STALL_TIMEOUT) / 4)
+    } else if state.watchdog.listens && state.schedule.len() > 0 {
+        now.saturating_add(LISTEN_INTERVAL).saturating_sub(TOLERANCE).min(keeper_due)
+    } else {
         return state.watchdog.due;
-    }
-    let of_keeper = state.keeper.task.iter().map(|task| &task.runtime).filter(|runtime| is_needed(driver, runtime));
-    let runtimes: Vec<_> =
-        of_keeper.chain(state.watchdog.dependants.iter().map(|(runtime, _)| runtime)).cloned().collect();
-    let due = (!runtimes.is_empty()).then(|| now.saturating_add(late.min(STALL_TIMEOUT) / 4));
+    };
+    let of_keeper = state.keeper.task.iter().map(|task| task.runtime.clone()).filter(is_needed);
+    let of_dependants = state.watchdog.dependants.iter().filter_map(Weak::upgrade).map(Arc::unwrap_or_clone);
+    let runtimes: Vec<_> = of_keeper.chain(of_dependants).collect();
+    let due = (!runtimes.is_empty()).then_some(next);
     state.watchdog.due = due;
     drop(state);
     rescues.retain(|(_, task)| !task.is_finished());
@@ -144,37 +147,43 @@ fn rescue(driver: &Arc<Driver>) {
     }
 }
 
-fn is_needed(driver: &Driver, runtime: &Handle) -> bool {
-    !driver.options.keeper_thread && runtime.runtime_flavor() != RuntimeFlavor::CurrentThread
+fn is_needed(runtime: &Handle) -> bool {
+    runtime.runtime_flavor() != RuntimeFlavor::CurrentThread
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
-    use tokio::runtime::Handle;
-    use tokio::time::sleep;
-
-    use super::{TOLERANCE, check};
+    use super::*;
     use crate::Locks;
+    use crate::backend::LossSignal;
     use crate::tests::store::{Step, Store};
 
-    /// The test takes the place of the watchdog's task, in virtual time.
-    #[tokio::test(start_paused = true)]
-    async fn a_worker_is_woken_during_a_slow_renewal_and_not_between_renewals() {
-        let store = Store::new();
-        store.always("renew", Step::Slow(Duration::ZERO, TOLERANCE * 10));
-        let locks = Locks::new(store);
-        let (driver, _guard) = (&locks.handle.driver, locks.lock("k").unwrap().acquire().await.unwrap());
-        driver.state().watchdog.dependants.push((Handle::current(), 1));
-        let mut count = 0;
-        // For one and a half intervals of the default lease.
+    /// Takes the place of the watchdog's task for 15 s of virtual time, in which the default lease is renewed once.
+    async fn wake_ups(locks: &Locks) -> usize {
+        let (runtime, mut count) = (Arc::new(Handle::current()), 0);
+        locks.handle.driver.state().watchdog.dependants.push(Arc::downgrade(&runtime));
         for _ in 0..300 {
-            sleep(TOLERANCE).await;
+            tokio::time::sleep(TOLERANCE).await;
             let mut rescues = Vec::new();
-            check(driver, &mut rescues);
+            // As if each check met the keeper at work.
+            let planned = locks.handle.driver.state().keeper.planned.take();
+            check(&locks.handle.driver, &mut rescues);
+            locks.handle.driver.state().plan_keeper(planned);
             count += rescues.len();
         }
-        assert!((9..=10).contains(&count), "{count}");
+        count
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_worker_is_woken_only_during_a_slow_renewal_or_while_a_loss_can_be_announced() {
+        let store = Store::new();
+        store.script("renew", [Step::Slow(Duration::ZERO, TOLERANCE * 10)]);
+        let locks = Locks::new(store.clone());
+        for expected in [9..=10, 59..=62] {
+            let count = locks.lock("k").unwrap().run(async |_| wake_ups(&locks).await).await.unwrap();
+            assert!(expected.contains(&count), "{count}");
+            assert_eq!((wake_ups(&locks).await, locks.handle.driver.state().watchdog.due), (0, None));
+            store.set_signal(&LossSignal::new());
+        }
     }
 }
