@@ -102,12 +102,10 @@ impl EndpointClient {
             let (round, had_time) = (parts.logins.round(), end.remaining() >= limit / 2);
             let mut exchange = Arc::clone(&parts.connection).exchange(request(parts)).boxed();
             let answer = growing.timeout(end.remaining(), &mut exchange).await;
-            if matches!(self.source, Source::Provided(_)) {
-                // A finished request wakes the connection's task. Tokio puts that task into this worker's LIFO slot,
-                // where no other worker can steal it. If the caller then blocks, the connection is stuck, and we cannot
-                // replace a provided client. Spawning an empty task pushes the connection's task out of the slot.
-                drop(tokio::spawn(async {}));
-            }
+            // A finished request wakes the connection's task. Tokio puts that task into this worker's LIFO slot, where
+            // no other worker can steal it. If the caller then blocks, the watch on the leases reports no loss.
+            // Spawning an empty task pushes the connection's task out of the slot.
+            drop(tokio::spawn(async {}));
             match answer {
                 Ok(Ok(answer)) => return Ok(answer),
                 // Another caller has logged in meanwhile, so the refusal may apply only to the previous user.

@@ -11,7 +11,7 @@ use lock_etcd::Etcd;
 use lock_testkit::EtcdCluster;
 use lock_testkit::fault::{Armed, Proxy, Request};
 use lock_testkit::support::{
-    TEST_LIMIT, Waiter, acquire, acquire_with_retries, eventually, fixed_claim, renewed_claim, soon,
+    TEST_LIMIT, Waiter, acquire, acquire_with_retries, block_until, eventually, fixed_claim, renewed_claim, soon,
 };
 use lock_testkit::tier::quick_or_full;
 
@@ -67,6 +67,26 @@ async fn a_revoked_lease_of_a_fixed_grant_is_an_immediate_loss() {
     let reason = tokio::time::timeout(TEST_LIMIT, guard.lost()).await.expect("the watch reports the loss");
     assert_eq!(reason, LossReason::NotHeld);
     assert!(other.is_held(), "another fixed grant has another lease");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_holder_that_blocks_its_worker_after_a_request_learns_of_a_revoke() {
+    let cluster = one();
+    let locks = Locks::with_options(etcd(&cluster).await, Options::new().with_lease(Lease::fixed(secs(600))));
+    let (admin, (block, mut blocks)) = (admin(&cluster).await, tokio::sync::mpsc::unbounded_channel());
+    let holder = tokio::spawn(async move {
+        // Which task a request wakes last is a matter of chance.
+        for _ in 0..5 {
+            let guard = locks.lock("a").unwrap().acquire().await.unwrap();
+            locks.lock("b").unwrap().run(async |_| ()).await.unwrap();
+            block.send(()).unwrap();
+            block_until("the watch reports the loss", || !guard.is_held());
+        }
+    });
+    while blocks.recv().await.is_some() {
+        revoke(&admin, keys(&admin, "hasp/a/").await[0].1).await;
+    }
+    holder.await.unwrap();
 }
 
 /// The lease is revoked while the watch has no connection.

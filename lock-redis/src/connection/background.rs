@@ -35,7 +35,14 @@ impl Background {
         let seen_at = Arc::new(Mutex::new(Moment::now()));
         let task = runtime.spawn(join(work(), beat(Arc::clone(&seen_at)))).abort_handle();
         *running = Some(Running { task, runtime: runtime.id(), seen_at });
+        share_woken_task();
     }
+}
+
+/// Lets any worker run the task that the caller has just woken or spawned. Tokio reserves the last such task for the
+/// caller's worker, which the holder of a lock may block next.
+pub(crate) fn share_woken_task() {
+    drop(tokio::spawn(async {}));
 }
 
 impl Running {
@@ -54,5 +61,23 @@ async fn beat(seen_at: Arc<Mutex<Moment>>) {
     loop {
         sleep(HEARTBEAT).await;
         *seen_at.lock().unwrap_or_else(PoisonError::into_inner) = Moment::now();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use lock_testkit::support::block_until;
+    use tokio::sync::oneshot;
+
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn the_task_starts_although_its_caller_blocks() {
+        let caller = tokio::spawn(async {
+            let (background, (start, started)) = (Background::default(), oneshot::channel());
+            background.ensure(None, || Box::pin(async { start.send(()).unwrap() }));
+            block_until("the task starts", || !started.is_empty());
+        });
+        caller.await.unwrap();
     }
 }

@@ -8,6 +8,7 @@ use lock_core::Moment;
 use lock_core::backend::{ClaimId, Grant, LossSignal, Renewal};
 use tokio::sync::Notify;
 
+use crate::connection::background::share_woken_task;
 use crate::connection::transport::failovers::Failovers;
 
 /// How many releases each of the two lists keeps. If a lost release is not repeated, its lock ends with its ttl.
@@ -159,6 +160,7 @@ impl Records {
     fn notify_if_late(&self, entry: &Entry) {
         if self.in_doubt_since(entry).is_some() {
             self.late.notify_waiters();
+            share_woken_task();
         }
     }
 
