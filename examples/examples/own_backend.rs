@@ -22,10 +22,11 @@ const SCHEMA: &str = "PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL;
     CREATE VIEW IF NOT EXISTS clock AS SELECT CAST(round(unixepoch('subsec') * 1000) AS INTEGER) AS now";
 /// Grants a free lock. If this claim holds it already, only the ttl starts again.
 const ACQUIRE: &str = "INSERT INTO locks SELECT ?1, ?2, now * 1000, now + ?3 FROM clock WHERE true
-    ON CONFLICT (key) DO UPDATE SET claim = ?2, expires = excluded.expires,
+    ON CONFLICT (key) DO UPDATE SET claim = ?2, expires = max(expires, excluded.expires),
         token = CASE claim WHEN ?2 THEN token ELSE max(token + 1, excluded.token) END
     WHERE claim = ?2 OR expires < (SELECT now FROM clock) RETURNING token";
-const RENEW: &str = "UPDATE locks SET expires = now + ?3 FROM clock
+/// Only the last renewal (`?4`) may shorten the lease, because an extension can overtake any other.
+const RENEW: &str = "UPDATE locks SET expires = iif(?4, now + ?3, max(expires, now + ?3)) FROM clock
     WHERE key = ?1 AND claim = ?2 AND expires >= now RETURNING token";
 /// Keeps the row, because the next token must be greater. Without a claim, it releases the lock of any holder.
 const RELEASE: &str = "UPDATE locks SET expires = 0 FROM clock
@@ -114,14 +115,14 @@ impl Backend for Sqlite {
     }
 
     async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
-        let leases: Vec<_> = batch.iter().map(|renew| values("renew", &renew.grant.claim, renew.ttl)).collect();
+        let leases: Vec<_> = batch.iter().map(|one| (values("renew", &one.grant.claim, one.ttl), one.last)).collect();
         let answers = self.run("renew", move |file, sent_at| {
             // Waits for other writers once, and not for each lease.
             let transaction = Transaction::new_unchecked(file, TransactionBehavior::Immediate)?;
-            let renew = |values: Result<(String, String, u64)>| {
-                let values = values?;
-                let renewal = Renewal::new(sent_at, Duration::from_millis(values.2));
-                transaction.query_row(RENEW, values, |_| Ok(renewal)).map_err(|error| explain("renew", error))
+            let renew = |(values, last): (Result<_>, bool)| {
+                let (key, claim, ttl) = values?;
+                let renewed = transaction.query_row(RENEW, (key, claim, ttl, last), |_| Ok(Duration::from_millis(ttl)));
+                renewed.map(|ttl| Renewal::new(sent_at, ttl)).map_err(|error| explain("renew", error))
             };
             let answers = leases.into_iter().map(renew).collect();
             transaction.commit().map(|()| answers)

@@ -167,14 +167,15 @@ pub trait Backend: Debug + Send + Sync + 'static {
     /// Restarts the ttl of each grant. Returns one answer per grant, in the order of the batch. The driver sends at
     /// most 256 grants in one call, and a backend must accept 1,000.
     ///
-    /// If a request can reach the store after a later one, it must not shorten the life of the entry, unless it is the
-    /// last renewal. Otherwise it could undo an extension on which the holder relies.
+    /// Two renewals of one grant can overlap, and reach the store in either order. That needs no network: a call on a
+    /// stalled runtime goes on after another runtime has taken over the lease.
     ///
     /// # Contract
     ///
     /// - A grant that is no longer held returns `Lost` and is never re-created, even if no other client has held the
     ///   lock since.
     /// - The new ttl counts from now; it is never added to the remaining time.
+    /// - Only a last renewal shortens the life of the entry. Any other could undo an extension that has overtaken it.
     /// - The entry lives at least until `sent_at` plus the ttl of the answer. The last answer counts: if it gives less
     ///   than an earlier one, the driver moves the holder's deadline to an earlier instant.
     /// - A failed renewal does not fail the others.

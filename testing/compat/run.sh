@@ -163,8 +163,10 @@ MANIFEST
 
 # Runs the example $1, which is the program $2.
 run_example() {
-    local output
-    if output=$(timeout --foreground 120 "$CARGO_TARGET_DIR/debug/examples/$2" 2>&1); then
+    local output options=()
+    # Up to 0.1.3, the backend of the lesson has the flaw that this trial finds.
+    if [[ $2 == own_backend_@(preview|0_1_[0-3]) ]]; then options=(--skip an_overtaken_renewal_does_not_shorten); fi
+    if output=$(timeout --foreground 120 "$CARGO_TARGET_DIR/debug/examples/$2" "${options[@]}" 2>&1); then
         echo "example $1 ... ok"
     else
         printf 'example %s ... FAILED\n%s\n' "$1" "$output"

@@ -91,7 +91,8 @@ impl fmt::Debug for Grant {
 pub struct Renew<'a> {
     /// The grant to renew.
     pub grant: &'a Grant,
-    /// The new ttl. It is never shorter than an earlier ttl of this grant, unless this is its last renewal.
+    /// The new ttl. The entry may have more time left, because an extension can overtake this renewal. It must then
+    /// keep that time, unless this is the last renewal.
     pub ttl: Duration,
     /// Whether this is the last renewal: the holder has stopped, and the lock stays held for exactly this ttl, even if
     /// the client's process ends. Only for a store with [`Guarantees::outlives_client`](super::Guarantees).

@@ -28,6 +28,10 @@ pub(crate) enum Flaw {
     ListsBySqlPattern,
     ListsByGlob,
     ListsCaseInsensitively,
+    /// Each renewal sets the expiry, even to an earlier time.
+    Shortens {
+        reports_remaining: bool,
+    },
     RenewsForAnHour,
     /// This is correct: a renewal may give a shorter ttl than requested, if it reports that.
     RenewsForAnHourAndReportsIt,
@@ -48,6 +52,8 @@ pub(crate) const FLAWS: &[(Flaw, &[&str])] = &[
     (Flaw::ListsBySqlPattern, &["list::every_held_key_that_begins_with_the_prefix_byte_for_byte_is_listed_once"]),
     (Flaw::ListsByGlob, &["list::every_held_key_that_begins_with_the_prefix_byte_for_byte_is_listed_once"]),
     (Flaw::ListsCaseInsensitively, &["list::every_held_key_that_begins_with_the_prefix_byte_for_byte_is_listed_once"]),
+    (Flaw::Shortens { reports_remaining: true }, &["race::an_overtaken_renewal_does_not_shorten_the_lease"]),
+    (Flaw::Shortens { reports_remaining: false }, &["race::an_overtaken_renewal_does_not_shorten_the_lease"]),
     (Flaw::RenewsForAnHour, &["renew::the_answer_is_what_the_store_gave"]),
     (Flaw::GrantsAnHour, &["acquire::the_grant_carries_the_ttl_that_the_store_gave_and_sent_at"]),
     (Flaw::AcceptsATtlThatIsTooShortToHold, &["lease::the_shortest_ttl_can_be_held"]),
@@ -191,7 +197,7 @@ impl LazyStore {
         Release::Released
     }
 
-    fn renew_one(&self, grant: &Grant, ttl: Duration) -> Result<Renewal> {
+    fn renew_one(&self, &Renew { grant, ttl, last, .. }: &Renew<'_>) -> Result<Renewal> {
         let ttl = self.checked(ttl, "renew", &grant.claim.key)?;
         let now = Moment::now();
         let kept = match self.flaw {
@@ -204,7 +210,8 @@ impl LazyStore {
             let message = "this claim no longer holds the lock";
             return Err(Error::new(ErrorKind::Lost, Effect::None, NAME, "renew", message).with_key(&claim.key));
         };
-        row.ends = now.saturating_add(kept);
+        let ends = now.saturating_add(kept);
+        row.ends = if last || matches!(self.flaw, Some(Flaw::Shortens { .. })) { ends } else { ends.max(row.ends) };
         Ok(Renewal::new(now, if self.has(Flaw::RenewsForAnHour) { ttl } else { kept }))
     }
 
@@ -270,7 +277,7 @@ impl Backend for LazyStore {
     }
 
     async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
-        batch.iter().map(|renew| self.renew_one(renew.grant, renew.ttl)).collect()
+        batch.iter().map(|renew| self.renew_one(renew)).collect()
     }
 
     async fn release(&self, grant: &Grant) -> Result<Release> {
@@ -294,7 +301,8 @@ impl Backend for LazyStore {
             seen.holder = Some(format!("{:032x}", row.claim.id.bits()));
             seen.label = row.claim.label.as_deref().map(str::to_owned);
             seen.fencing_token = Some(FencingToken::new(row.token));
-            seen.remaining = Some(row.ends.remaining());
+            seen.remaining =
+                Some(row.ends.remaining()).filter(|_| !self.has(Flaw::Shortens { reports_remaining: false }));
         }
         Ok(seen)
     }

@@ -23,6 +23,8 @@ pub(crate) enum Flaw {
     Unconditional(&'static str),
     /// A renewal sets only the expiry, without a condition.
     ProlongsAnyHolder,
+    /// After a conflict, a renewal ignores the expiry that the other write has set.
+    ShortensAfterAConflict,
     /// This operation takes `sent_at` after its write.
     CountsFromTheReply(&'static str),
 }
@@ -34,6 +36,7 @@ pub(crate) const FLAWS: &Flaws<Flaw> = &[
     (Flaw::Unconditional("release"), &["race::a_paused_release_leaves_the_next_holder_alone"]),
     (Flaw::Unconditional("abandon"), &["race::a_paused_abandon_leaves_the_next_holder_alone"]),
     (Flaw::ProlongsAnyHolder, &["race::a_paused_renewal_leaves_the_next_holder_alone"]),
+    (Flaw::ShortensAfterAConflict, &["race::an_overtaken_renewal_does_not_shorten_the_lease"]),
     (Flaw::CountsFromTheReply("acquire"), &["acquire::sent_at_is_before_the_reply"]),
     (Flaw::CountsFromTheReply("renew"), &["acquire::sent_at_is_before_the_reply"]),
 ];
@@ -92,7 +95,7 @@ impl Store {
         is_expected: impl Fn(Option<ClaimId>) -> bool + Send,
     ) -> Result<Option<Moment>> {
         let _transaction = if self.design == Design::Transactions { Some(self.transaction.lock().await) } else { None };
-        for _ in 0..if self.design == Design::ReportsConflicts { 1 } else { 8 } {
+        for attempt in 0..if self.design == Design::ReportsConflicts { 1 } else { 8 } {
             if self.design == Design::SlowReads {
                 sleep(Duration::from_millis(398)).await;
             }
@@ -101,9 +104,12 @@ impl Store {
                 return Ok(None);
             }
             let write = if holder.is_none() && read.lease.is_some() { "takeover" } else { operation };
+            let may_shorten =
+                operation == "release_after" || attempt > 0 && self.flaw == Some(Flaw::ShortensAfterAConflict);
             let sent_at = Moment::now();
+            let earliest_end = read.lease.filter(|_| !may_shorten).map_or(sent_at, |(_, end)| end);
             let is_written = self.request(key, |record| {
-                let mut lease = next.map(|(id, ttl)| (id, Moment::now().saturating_add(ttl)));
+                let mut lease = next.map(|(id, ttl)| (id, Moment::now().saturating_add(ttl).max(earliest_end)));
                 if write == "renew" && self.flaw == Some(Flaw::ProlongsAnyHolder) {
                     lease = record.holder().zip(lease.map(|(_, end)| end));
                 } else if record.version != read.version && self.flaw != Some(Flaw::Unconditional(write)) {
@@ -125,9 +131,10 @@ impl Store {
         Ok(sent_at.map_or(Release::NotHeld, |_| Release::Released))
     }
 
-    async fn renew_one(self, Claim { key, id, .. }: Claim, ttl: Duration) -> Result<Renewal> {
+    async fn renew_one(self, Claim { key, id, .. }: Claim, ttl: Duration, last: bool) -> Result<Renewal> {
         let ttl = GUARANTEES.round_ttl(ttl, NAME, "renew").map_err(|error| error.with_key(&key))?;
-        let sent_at = self.change("renew", &key, Some((id, ttl)), |holder| holder == Some(id)).await?;
+        let operation = if last { "release_after" } else { "renew" };
+        let sent_at = self.change(operation, &key, Some((id, ttl)), |holder| holder == Some(id)).await?;
         let lost = || Error::new(ErrorKind::Lost, Effect::None, NAME, "renew", "the lock is not held");
         sent_at.map(|sent_at| Renewal::new(sent_at, ttl)).ok_or_else(lost)
     }
@@ -169,7 +176,7 @@ impl Backend for Store {
 
     /// The first renewal runs in the caller's task, and the others beside it.
     async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
-        let start = |renew: &Renew<'_>| self.clone().renew_one(renew.grant.claim.clone(), renew.ttl);
+        let start = |renew: &Renew<'_>| self.clone().renew_one(renew.grant.claim.clone(), renew.ttl, renew.last);
         let Some((first, others)) = batch.split_first() else { return Vec::new() };
         let others: Vec<_> = others.iter().map(|renew| tokio::spawn(start(renew))).collect();
         let mut answers = vec![start(first).await];

@@ -1,6 +1,6 @@
 //! A backend that reads and then writes must make each write depend on what it has read.
 //!
-//! These trials put another client between the two requests. They check only what must hold in every order of the
+//! These trials put another call between the two requests. They check only what must hold in every order of the
 //! requests. So a slow machine can hide a flaw, but cannot fail a sound backend.
 
 use std::future::poll_fn;
@@ -10,19 +10,19 @@ use std::time::Duration;
 
 use futures_util::future::{join_all, maybe_done, try_join_all};
 use lock_core::backend::{Backend, Expiry, Grant};
-use lock_core::{ErrorKind, LockKey, Release, Result};
+use lock_core::{ErrorKind, LockKey, Mode, Release, Result};
 
 use super::exclusion::CONTENDERS;
-use super::expect::{expect_release, expect_so};
+use super::expect::{expect_release, expect_so, release_held};
 use super::fixture::Fixture;
-use super::steps::{claim, hold, hold_until_it_ends, key, long, renew};
+use super::steps::{claim, deadline, hold, hold_until_it_ends, key, long, renew, steady, take};
 use super::trial::Suite;
 
 /// The greatest number of waits at which a call is paused. A request waits once or a few times.
 const MOST_WAITS: usize = 16;
 
 pub(super) fn trials(suite: &mut Suite) {
-    let &mut Suite { entry, excludes, idempotent, atomic_release, atomic_renewal, .. } = suite;
+    let &mut Suite { entry, outlives_client, excludes, idempotent, atomic_release, atomic_renewal, .. } = suite;
 
     // Nobody need win, because contenders can split the votes of several servers. There are several locks, because
     // the first race may also open connections, which spreads the contenders.
@@ -66,6 +66,51 @@ pub(super) fn trials(suite: &mut Suite) {
     suite.when(excludes && idempotent, "race::a_paused_acquire_leaves_the_next_holder_alone", async |fixture| {
         pause_at_each_wait(fixture, "repeated acquire", async |client, old| client.try_acquire(&old.claim).await).await
     });
+
+    // Where only a session keeps the entry, no renewal changes its ttl.
+    let has_own_ttl = excludes && (entry || outlives_client);
+    suite.when(has_own_ttl, "race::an_overtaken_renewal_does_not_shorten_the_lease", async |fixture| {
+        an_overtaken_renewal_does_not_shorten_the_lease(fixture, Mode::Exclusive).await
+    });
+    suite.in_both_modes(has_own_ttl, an_overtaken_renewal_does_not_shorten_the_lease);
+}
+
+/// A keeper stalls before or during a renewal. The next keeper extends the lease, and then the first one goes on.
+async fn an_overtaken_renewal_does_not_shorten_the_lease(fixture: &dyn Fixture, mode: Mode) -> Result<()> {
+    let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+    let hold_for = async |ttl| take(&*ours, &claim(fixture, &key("overtaken"), ttl).with_mode(mode)).await;
+    // If the store does not report the remaining time, the trial must wait until a shortened lease would have ended.
+    let probe = hold_for(long(fixture)).await?;
+    let must_wait = theirs.inspect(&probe.claim.key).await?.remaining.is_none();
+    release_held(&*ours, &probe).await?;
+    let ttl = if must_wait { steady(fixture) } else { long(fixture) };
+
+    let mut extended = Vec::new();
+    for waits in 0..=MOST_WAITS {
+        let held = hold_for(ttl).await?;
+        let mut call = pin!(renew(&*ours, &held, ttl));
+        if let Some(_any_answer) = run_for(waits, call.as_mut()).await {
+            ours.abandon(&held.claim).await?;
+            break;
+        }
+        let extension = overtake(fixture, call, renew(&*ours, &held, long(fixture) * 5)).await;
+        match unless_in_conflict(extension.map(Some))? {
+            Some(renewal) => extended.push((held.clone(), deadline(renewal.sent_at, renewal.ttl))),
+            None => drop(ours.abandon(&held.claim).await?),
+        }
+    }
+    if must_wait {
+        tokio::time::sleep(ttl + fixture.expiry_lag() + Duration::from_millis(200)).await;
+    }
+    for (held, deadline) in extended {
+        let (seen, promised) = (theirs.inspect(&held.claim.key).await?, deadline.remaining());
+        // The allowance of one ttl is for a store that rounds the remaining time down.
+        let is_kept = seen.held && seen.remaining.is_none_or(|remaining| remaining + ttl > promised);
+        let step = format!("inspect of `{}` after an extension has overtaken a renewal for {ttl:?}", held.claim.key);
+        expect_so(step, is_kept || promised.is_zero(), format!("a lock that is held for {promised:.0?}"), seen);
+        ours.abandon(&held.claim).await?;
+    }
+    Ok(())
 }
 
 /// Pauses a holder's call at its first wait, then another at its second, and so on. In each pause the lock passes to
@@ -76,8 +121,6 @@ async fn pause_at_each_wait<T>(
     call: impl AsyncFn(&dyn Backend, &Grant) -> Result<T>,
 ) -> Result<()> {
     let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
-    // The paused call may block the other client, as with a transaction. It must go on before either times out.
-    let longest_pause = (fixture.guarantees().request_limit / 4).min(Duration::from_secs(2));
     for waits in 1..=MOST_WAITS {
         let key = key("paused");
         let old = hold(fixture, &*ours, &key).await?;
@@ -85,11 +128,7 @@ async fn pause_at_each_wait<T>(
         if let Some(_any_answer) = run_for(waits, call.as_mut()).await {
             return ours.abandon(&old.claim).await.map(drop);
         }
-        let mut takeover = pin!(maybe_done(take_by_force(fixture, &*theirs, &key)));
-        let _in_time_or_not = tokio::time::timeout(longest_pause, takeover.as_mut()).await;
-        // The call may have been applied before the takeover or refused after it.
-        let (_any_answer, ()) = tokio::join!(call, takeover.as_mut());
-        if let Some(next) = unless_in_conflict(takeover.take_output().expect("the takeover has ended"))? {
+        if let Some(next) = unless_in_conflict(overtake(fixture, call, take_by_force(fixture, &*theirs, &key)).await)? {
             let when = format!("by a holder that took it during the former holder's {name}");
             let remaining = theirs.inspect(&key).await?.remaining;
             expect_release(&*theirs, &next, &when, Release::Released).await?;
@@ -99,6 +138,17 @@ async fn pause_at_each_wait<T>(
         ours.abandon(&old.claim).await?;
     }
     Ok(())
+}
+
+/// Runs `other`, and then the rest of a paused call. Returns the output of `other`.
+async fn overtake<T>(fixture: &dyn Fixture, paused: impl Future, other: impl Future<Output = T>) -> T {
+    // The paused call may block the other one, as with a transaction. It must go on before either times out.
+    let longest_pause = (fixture.guarantees().request_limit / 4).min(Duration::from_secs(2));
+    let mut other = pin!(maybe_done(other));
+    let _in_time_or_not = tokio::time::timeout(longest_pause, other.as_mut()).await;
+    // The paused call may have been applied before the other one, or refused after it.
+    let (_any_answer, ()) = tokio::join!(paused, other.as_mut());
+    other.take_output().expect("the other call has ended")
 }
 
 /// Polls a call `waits` times, and returns at its next wake-up without polling it. Returns its output if it ends first.
@@ -114,6 +164,6 @@ async fn take_by_force(fixture: &dyn Fixture, client: &dyn Backend, key: &LockKe
 }
 
 /// A store may answer the loser of a race with a transient error, after which the driver would try again.
-fn unless_in_conflict(answer: Result<Option<Grant>>) -> Result<Option<Grant>> {
+fn unless_in_conflict<T>(answer: Result<Option<T>>) -> Result<Option<T>> {
     answer.or_else(|error| if error.kind() == ErrorKind::Unavailable { Ok(None) } else { Err(error) })
 }
