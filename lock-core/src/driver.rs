@@ -50,7 +50,7 @@ mod turn;
 mod work;
 mod worker;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -81,7 +81,7 @@ pub(crate) use self::work::{GuardState, Work};
 pub(crate) use self::worker::Worker;
 use crate::backend::{Backend, Expiry, Guarantees};
 use crate::flag::Flag;
-use crate::{Effect, Error, ErrorKind, LossReason, Moment, Options, Result};
+use crate::{Effect, Error, ErrorKind, LockKey, LossReason, Moment, Options, Result};
 
 /// A keeper that is late by this time is replaced. A task that depends on the keeper checks it at this interval.
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -100,7 +100,7 @@ pub(crate) struct Driver {
     has_sessions: AtomicBool,
     queue: Arc<LocalQueue>,
     fairness: Fairness,
-    closing: Flag,
+    pub(crate) closing: Flag,
     /// The number of acquisitions and releases that callers wait for. A call is counted before it checks for a
     /// shutdown, so either the call sees the shutdown or the shutdown sees the call.
     calls: AtomicUsize,
@@ -123,6 +123,8 @@ struct DriverState {
     pending_releases: PendingReleases,
     /// Leases whose loss signals no keeper watches yet.
     unwatched_signals: Vec<Arc<HeldLease>>,
+    /// The lease of each running job, by key and job id. A lost lease is in no other list.
+    jobs: BTreeMap<(LockKey, u64), Arc<HeldLease>>,
     closing: Option<Closing>,
     keeper: KeeperState,
     watchdog: Watchdog,
@@ -217,16 +219,23 @@ impl Driver {
     }
 
     /// Keeps a lock for a closure of `spawn_blocking`. Returns the id of that job.
-    pub(crate) fn add_job(&self, held: &HeldLease) -> u64 {
+    pub(crate) fn add_job(&self, held: &Arc<HeldLease>) -> u64 {
         let id = self.new_id();
         held.work(|work| work.set_job(id, None));
+        self.state().jobs.insert((held.grant.claim.key.clone(), id), Arc::clone(held));
         id
+    }
+
+    /// The leases of `key` under which a job runs, whether they are held or not.
+    pub(crate) fn leases_with_jobs(&self, key: &LockKey) -> Vec<Arc<HeldLease>> {
+        self.state().jobs.range((key.clone(), 0)..=(key.clone(), u64::MAX)).map(|(_, held)| Arc::clone(held)).collect()
     }
 
     /// Ends a job. If the lock was kept only for this job, schedules its release.
     pub(crate) fn end_job(&self, held: &Arc<HeldLease>, id: u64) {
         let _blocks_shutdown = InFlight::of(self);
-        let guard = held.work(|work| work.end_job(id));
+        self.state().jobs.remove(&(held.grant.claim.key.clone(), id));
+        let guard = held.work(|work| work.end_job(id, std::thread::panicking()));
         held.changed.notify_waiters();
         match guard {
             Some(GuardState::Dropped) => self.drop_guard_after_jobs(held),
@@ -418,6 +427,7 @@ impl DriverState {
             schedule: Schedule::default(),
             pending_releases: PendingReleases::new(report),
             unwatched_signals: Vec::new(),
+            jobs: BTreeMap::new(),
             closing: None,
             keeper: KeeperState::default(),
             watchdog: Watchdog::default(),

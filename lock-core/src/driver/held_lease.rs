@@ -197,6 +197,11 @@ impl HeldLease {
         self.wait_until(|lease| lease.phase().is_over() || !lease.work.workers().any(&matches)).await;
     }
 
+    /// Waits until no job runs, even if the lease is over.
+    pub(crate) async fn jobs_ended(&self) {
+        self.wait_until(|lease| !lease.work.has_jobs()).await;
+    }
+
     async fn wait_until(&self, condition: impl Fn(&LeaseState) -> bool + Send) {
         loop {
             let mut changed = pin!(self.changed.notified());

@@ -83,6 +83,11 @@ impl Reporter {
         tracing::warn!(%key, backend, "the caller of the shutdown still has work under a lock; it is released later");
     }
 
+    pub(crate) fn waits_for_job(&self, key: &LockKey) {
+        let (key, backend) = (self.key(key), self.backend.name());
+        tracing::warn!(%key, backend, "blocking work has not returned; an election or a run waits for it");
+    }
+
     /// Reports an ordinary lock with the key of a record.
     pub(crate) fn names_record(&self, key: &LockKey) {
         let (key, backend) = (self.key(key), self.backend.name());

@@ -24,6 +24,7 @@ struct Jobs {
     running: BTreeMap<u64, Option<Worker>>,
     /// The delay of the release that waits for them.
     release_delay: Duration,
+    has_panicked: bool,
 }
 
 /// What the holder has done with its guard while jobs were running.
@@ -49,6 +50,10 @@ impl Work {
         self.jobs.as_ref().is_some_and(|jobs| !jobs.running.is_empty())
     }
 
+    pub(crate) fn has_panicked_job(&self) -> bool {
+        self.jobs.as_ref().is_some_and(|jobs| jobs.has_panicked)
+    }
+
     /// The worker of the body and of each job; `None` for a job that waits for a thread.
     pub(crate) fn workers(&self) -> impl Iterator<Item = Option<Worker>> {
         let jobs = self.jobs.iter().flat_map(|jobs| jobs.running.values().copied());
@@ -69,8 +74,10 @@ impl Work {
     }
 
     /// Removes a job. If it was the last one, returns the state of the guard.
-    pub(crate) fn end_job(&mut self, id: u64) -> Option<GuardState> {
-        self.jobs.as_mut()?.running.remove(&id);
+    pub(crate) fn end_job(&mut self, id: u64, has_panicked: bool) -> Option<GuardState> {
+        let jobs = self.jobs.as_mut()?;
+        jobs.running.remove(&id);
+        jobs.has_panicked |= has_panicked;
         (!self.has_jobs()).then_some(self.guard)
     }
 

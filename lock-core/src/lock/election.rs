@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::Lock;
+use super::{Lock, jobs};
 use crate::clock::sleep_until;
 use crate::{Error, ErrorKind, LockGuard, Moment, Result};
 
@@ -19,7 +19,7 @@ where
 {
     let mut has_led = false;
     loop {
-        let term = match campaign(lock, has_led).await {
+        let term = match jobs::acquire_after_former(lock, || campaign(lock, has_led)).await {
             Ok(guard) => guard.run(body.clone()).await,
             Err(error) => Err(error),
         };

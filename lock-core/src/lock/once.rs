@@ -7,7 +7,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Lock;
+use super::{Lock, jobs};
 use crate::driver::{Driver, Retries};
 use crate::{Effect, Error, ErrorKind, Lease, LockGuard, LockKey, Moment, Release, Result};
 
@@ -109,6 +109,10 @@ impl Once {
     /// still [`Run::Done`]: a warning is logged, and the job may run again. Calls with the same
     /// [owner](Lock::with_owner) do not wait for each other.
     ///
+    /// The run includes the [blocking work](LockGuard::spawn_blocking) that `body` starts. After `Ok`, the call waits
+    /// until that work has returned, and writes no record if it has panicked. To stop the work instead, return `Err`.
+    /// `body` does not start while such work of an earlier call still runs. Either wait logs a warning after 10 s.
+    ///
     /// # Errors
     ///
     /// As for [`is_recorded`](Once::is_recorded) and [`Lock::run`], which cancels `body` if the lock is lost. Call
@@ -131,14 +135,18 @@ impl Once {
         if self.is_recorded().await? {
             return Ok(Run::Skipped);
         }
-        let guard = self.job.acquire().await?;
+        let guard = jobs::acquire_after_former(&self.job, || self.job.acquire()).await?;
         guard.begin_work();
         let work = async {
             if self.is_recorded().await? {
                 return Ok(Run::Skipped);
             }
             guard.check()?;
-            Ok(body(&guard).await.map_or_else(Run::Failed, Run::Done))
+            let run = body(&guard).await.map_or_else(Run::Failed, Run::Done);
+            if matches!(run, Run::Done(_)) {
+                jobs::returned(&self.job, &guard.watch().held).await;
+            }
+            Ok(run)
         };
         let run = tokio::select! {
             biased;
@@ -149,7 +157,7 @@ impl Once {
         // check does not prevent the record.
         guard.check()?;
         if matches!(run, Run::Done(_))
-            && let Err(error) = self.record_within(guard.remaining()).await
+            && let Err(error) = self.record_finished(&guard).await
         {
             self.driver().report.run_unrecorded(&self.job.key, &error);
         }
@@ -161,6 +169,7 @@ impl Once {
 
     /// Returns whether the store has the record. With [`record`](Once::record), it lets you build the steps of
     /// [`at_least_once`](Once::at_least_once) around a guard of your own, such as one of a [`LockSet`](crate::LockSet).
+    /// Await the guard's blocking work before you write the record.
     ///
     /// # Errors
     ///
@@ -226,6 +235,14 @@ impl Once {
         }
         let message = "the record of the run was not confirmed in time; check the store, or keep records for longer";
         Err(self.error(ErrorKind::Lost, message).with_effect(Effect::Unknown))
+    }
+
+    /// Records a run whose body has succeeded, unless a panic has left its blocking work half done.
+    async fn record_finished(&self, guard: &LockGuard) -> Result<bool> {
+        if guard.watch().held.work(|work| work.has_panicked_job()) {
+            return Err(self.error(ErrorKind::Backend, "blocking work of the run has panicked; correct that work"));
+        }
+        self.record_within(guard.remaining()).await
     }
 
     /// Returns the lock of the record. It is acquired, and then confirmed by a delayed release. Nothing renews it in

@@ -1,5 +1,6 @@
 //! Tests of blocking work under a lock.
 
+use std::future::pending;
 use std::pin::pin;
 use std::sync::mpsc;
 use std::time::Duration;
@@ -8,10 +9,12 @@ use futures_util::poll;
 use lock_testkit::support::{block_until, soon};
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
+use tracing::Level;
 
+use super::logging::Log;
 use super::store::Store;
 use super::{TTL, locks, locks_with, ms, pass, settle};
-use crate::{ErrorKind, LockGuard, LossReason, Options, Release};
+use crate::{ErrorKind, LockGuard, LossReason, Options, Release, Run};
 
 const GRACE: Duration = Duration::from_secs(10);
 
@@ -145,4 +148,78 @@ fn a_loss_fails_the_work_that_runs_and_keeps_other_work_from_starting() {
             assert_eq!((error.kind(), error.key().unwrap().as_str()), (ErrorKind::Lost, "b"));
         }
     });
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_run_is_recorded_only_when_its_work_has_returned_under_the_lock() {
+    for end in ["returns", "panics", "is lost"] {
+        let store = Store::new();
+        let once = locks(&store).lock("k").unwrap().once("today", TTL * 600).unwrap();
+        let ((go, gone), (begin, begun), same) = (mpsc::channel(), oneshot::channel(), once.clone());
+        let body = async move |guard: &LockGuard| {
+            drop(guard.spawn_blocking(move |guard| {
+                begin.send(guard.watch()).unwrap();
+                assert_ne!(gone.recv().unwrap(), "panics");
+            }));
+            Ok::<_, ()>(())
+        };
+        let run = tokio::spawn(async move { same.at_least_once(body).await });
+        let watch = begun.await.unwrap();
+        advance(TTL * 3).await;
+        assert!(watch.is_held() && !run.is_finished() && !once.is_recorded().await.unwrap());
+        if end == "is lost" {
+            store.clear("k");
+            advance(TTL).await;
+            assert!(run.is_finished(), "the caller learns of the loss at once");
+        }
+        go.send(end).unwrap();
+        let expected = if end == "is lost" { Err(ErrorKind::Lost) } else { Ok(Run::Done(())) };
+        assert_eq!(run.await.unwrap().map_err(|error| error.kind()), expected);
+        assert_eq!(once.is_recorded().await.unwrap(), end == "returns", "{end}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_run_stops_its_work_and_is_not_repeated_beside_it() {
+    let store = Store::new();
+    let once = locks(&store).lock("k").unwrap().once("today", TTL * 600).unwrap();
+    let failed = once.at_least_once(async |guard| Err::<(), _>((start(guard).await, guard.watch()))).await;
+    let Ok(Run::Failed((work, watch))) = failed else { panic!("{failed:?}") };
+    assert!(!watch.is_held());
+    store.clear("k");
+    let repeated = tokio::spawn(async move { once.at_least_once(async |_| Ok::<_, ()>(())).await });
+    advance(TTL * 3).await;
+    assert!(!repeated.is_finished());
+    drop(work);
+    assert_eq!(repeated.await.unwrap().unwrap(), Run::Done(()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn candidates_leave_the_lock_to_other_processes_while_the_work_of_a_lost_term_runs() {
+    let (store, log) = (Store::new(), Log::new(Level::WARN));
+    let _default = log.start();
+    let (locks, (begin, mut terms)) = (locks(&store), tokio::sync::mpsc::unbounded_channel());
+    let candidates = [(); 2].map(|()| {
+        let (lock, begin) = (locks.lock("k").unwrap(), begin.clone());
+        let body = async move |guard: &LockGuard| {
+            begin.send(start(guard).await).unwrap();
+            pending::<()>().await;
+        };
+        tokio::spawn(async move { lock.elect(body).await })
+    });
+    let work = terms.recv().await.unwrap();
+    store.clear("k");
+    advance(TTL * 30).await;
+    assert!(terms.is_empty() && !store.holds("k"));
+    let warnings = log.take().into_iter().filter(|line| line.contains("blocking work has not returned"));
+    assert_eq!(warnings.count(), candidates.len());
+
+    drop(work);
+    let _hangs = terms.recv().await.unwrap();
+    store.clear("k");
+    advance(TTL * 3).await;
+    locks.shutdown().await.unwrap();
+    for candidate in candidates {
+        assert_eq!(candidate.await.unwrap().unwrap_err().kind(), ErrorKind::ShutDown);
+    }
 }
