@@ -312,8 +312,8 @@ impl LockGuard {
     /// of zero is a [`release`](LockGuard::release). [`Options::max_hold`](crate::Options::max_hold) does not limit
     /// `delay`. The delay begins when the work of [`spawn_blocking`](LockGuard::spawn_blocking) has returned.
     ///
-    /// The result is `NotHeld` if the lock was lost: it is never acquired again. If the store does not answer, the
-    /// request is repeated as for [`release`](LockGuard::release).
+    /// The result is `NotHeld` if the lock was lost, or may have ended before the delay: it is never acquired again. If
+    /// the store does not answer, the request is repeated as for [`release`](LockGuard::release).
     ///
     /// # Errors
     ///

@@ -55,10 +55,10 @@ impl ReleaseCall<'_> {
     ///
     /// After a lost reply, a retry may find that the lock is not held. That counts as released if the lock was held
     /// when the release began, and the earlier request can have freed it. A plain release assumes this before the
-    /// deadline, and a delayed release after the planned end.
+    /// deadline, and a delayed release after the planned end, if the lease itself lasted until then.
     async fn run(&mut self, was_held: bool, retry_for: Duration) -> Result<Release> {
         let (deadline, planned_end) = (self.held.deadline(), self.held.planned_end());
-        let is_expected = |now| planned_end.map_or(now < deadline, |end| end.at <= now);
+        let is_expected = |now| planned_end.map_or(now < deadline, |end| end.at <= deadline.min(now));
         let mut backoff = Backoff::of_outage();
         let mut give_up_at = None;
         let (mut may_be_done, mut is_hurried) = (false, false);

@@ -260,3 +260,13 @@ async fn a_lock_that_the_driver_keeps_ends_with_a_loss_or_a_shutdown() {
     assert_eq!(kept.await.unwrap().unwrap_err().kind(), ErrorKind::ShutDown);
     assert!(since(start) <= ms(1) && !store.holds("k"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_unconfirmed_delay_counts_only_if_the_lease_has_covered_it() {
+    for (delay, expected) in [(TTL / 2, Release::Released), (TTL * 2, Release::NotHeld)] {
+        let store = Store::new();
+        let guard = locks(&store).lock("k").unwrap().acquire().await.unwrap();
+        store.script("last_renewal", [Step::RequestLost(TTL * 3)]);
+        assert_eq!(guard.release_after(delay).await.unwrap(), expected);
+    }
+}
