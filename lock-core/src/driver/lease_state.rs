@@ -375,7 +375,7 @@ impl LeaseState {
             self.send_extensions_again(id);
         }
         let mut answered = Vec::new();
-        if let Some(rare) = self.rare.as_mut().filter(|_| is_held) {
+        if let Some(rare) = &mut self.rare {
             answered.extend(rare.extensions.extract_if(.., |extension| extension.sent_with == Some(id)));
         }
         let extended = answered.iter().rfind(|extension| !extension.replaced).map(|extension| extension.ttl);
@@ -396,16 +396,17 @@ impl LeaseState {
                 self.rare().failure = Some(Failure { error: error.clone(), backoff });
             }
         }
-        let callers = answered.into_iter().map(|extension| extension.answer).collect();
+        let callers = answered.into_iter().filter(|_| is_held).map(|extension| extension.answer).collect();
         EndedRenewal { phase: self.phase, cleanup, margin, ttl, callers }
     }
 
     /// Handles the answer to a renewal during the grace. It moves the end of the entry, but not the holder's deadline.
     fn note_answer_in_grace(&mut self, answer: &Result<Renewal>, now: Moment) {
         match answer {
-            Ok(renewal) => self.note_renewal(*renewal, now),
+            Ok(renewal) if self.answered_at <= renewal.sent_at => self.note_renewal(*renewal, now),
             Err(error) if error.kind() == ErrorKind::Lost => self.kept_until = now,
-            Err(_) => self.renew_at = now.saturating_add(self.given() / 10),
+            // The renewal has failed, or a newer one has overtaken it.
+            _ => self.renew_at = now.saturating_add(self.given() / 10),
         }
     }
 

@@ -120,3 +120,16 @@ async fn a_shutdown_waits_for_a_body_of_its_own_task_only_if_that_is_polled() {
     settle().await;
     assert!(store.is_empty());
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_extension_that_is_refused_during_the_grace_is_not_sent_again() {
+    let store = Store::new();
+    let locks = locks(&store);
+    let guard = locks.lock("k").unwrap().acquire().await.unwrap();
+    let _job = guard.for_job();
+    store.script("renew", [Step::Refused]);
+    let mut extension = Box::pin(guard.extend(TTL * 600));
+    assert!(poll!(&mut extension).is_pending());
+    locks.shutdown().await.unwrap_err();
+    assert!(store.remaining("k").unwrap() <= TTL);
+}

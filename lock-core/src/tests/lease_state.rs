@@ -6,7 +6,7 @@ use proptest::sample::select;
 use super::{ms, seeded};
 use crate::backend::{Claim, Grant, Renewal};
 use crate::driver::lease_state::{Cleanup, Early, Extended, LeaseState, RenewalId};
-use crate::driver::phase::Event;
+use crate::driver::phase::{Event, Phase};
 use crate::{Effect, Error, ErrorKind, Lease, LockKey, LossReason, Moment, Owner};
 
 /// All times are milliseconds since the acquiring request was sent.
@@ -360,4 +360,21 @@ fn an_expired_lease_is_released_only_if_its_unanswered_renewal_asked_for_a_longe
         state.apply(Event::Lose(LossReason::Expired));
         assert_eq!(state.take_loss(false, ms(0), at(9_000)), Some(cleanup), "{ttl}");
     }
+}
+
+#[test]
+fn the_reply_to_an_overtaken_renewal_does_not_end_the_grace() {
+    let start = Moment::now();
+    let at = |millis| start.saturating_add(ms(millis));
+    let claim = Claim::new(LockKey::new("k").unwrap(), Owner::random(), Lease::renewed(ms(9_000)));
+    let mut state = LeaseState::new(&Grant::new(claim, start, ms(9_000)), None, start);
+    state.work.set_job(1, None);
+    let (old, ttl) = state.begin_renewal(at(3_000), Early::Usual).unwrap();
+    state.forget_renewal(at(5_000));
+    let (new, _) = state.begin_renewal(at(5_000), Early::Usual).unwrap();
+    state.end_renewal(new, &Ok(Renewal::new(at(5_000), ttl)), at(5_000));
+    state.apply(Event::Lose(LossReason::ShutDown));
+    state.end_renewal(old, &Ok(Renewal::new(at(3_000), ttl)), at(12_000));
+    assert_eq!(state.take_loss(true, ms(10_000), at(12_000)), None);
+    assert_eq!(state.phase(), Phase::InGrace(LossReason::ShutDown, at(22_000)));
 }
