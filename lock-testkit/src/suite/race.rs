@@ -4,6 +4,7 @@
 //! requests. So a slow machine can hide a flaw, but cannot fail a sound backend.
 
 use std::future::poll_fn;
+use std::iter::repeat;
 use std::pin::{Pin, pin};
 use std::task::Poll;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use lock_core::{ErrorKind, LockKey, Mode, Release, Result};
 use super::exclusion::CONTENDERS;
 use super::expect::{expect_release, expect_so, release_held};
 use super::fixture::Fixture;
-use super::steps::{claim, deadline, hold, hold_until_it_ends, key, long, renew, steady, take};
+use super::steps::{claim, deadline, hold, hold_until_it_ends, key, long, renew, renew_last, steady, take};
 use super::trial::Suite;
 
 /// The greatest number of waits at which a call is paused. A request waits once or a few times.
@@ -75,7 +76,8 @@ pub(super) fn trials(suite: &mut Suite) {
     suite.in_both_modes(has_own_ttl, an_overtaken_renewal_does_not_shorten_the_lease);
 }
 
-/// A keeper stalls before or during a renewal. The next keeper extends the lease, and then the first one goes on.
+/// A keeper stalls before or during a renewal. The next keeper extends the lease, or the holder sets a long delay for
+/// its release. Then the first keeper goes on.
 async fn an_overtaken_renewal_does_not_shorten_the_lease(fixture: &dyn Fixture, mode: Mode) -> Result<()> {
     let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
     let hold_for = async |ttl| take(&*ours, &claim(fixture, &key("overtaken"), ttl).with_mode(mode)).await;
@@ -86,17 +88,28 @@ async fn an_overtaken_renewal_does_not_shorten_the_lease(fixture: &dyn Fixture, 
     let ttl = if must_wait { steady(fixture) } else { long(fixture) };
 
     let mut extended = Vec::new();
-    for waits in 0..=MOST_WAITS {
+    let kinds: &[_] = if fixture.guarantees().outlives_client { &[false, true] } else { &[false] };
+    for (waits, &is_last) in (0..=MOST_WAITS).flat_map(|waits| repeat(waits).zip(kinds)) {
         let held = hold_for(ttl).await?;
         let mut call = pin!(renew(&*ours, &held, ttl));
         if let Some(_any_answer) = run_for(waits, call.as_mut()).await {
             ours.abandon(&held.claim).await?;
             break;
         }
-        let extension = overtake(fixture, call, renew(&*ours, &held, long(fixture) * 5)).await;
-        match unless_in_conflict(extension.map(Some))? {
-            Some(renewal) => extended.push((held.clone(), deadline(renewal.sent_at, renewal.ttl))),
-            None => drop(ours.abandon(&held.claim).await?),
+        let longer = long(fixture) * 2;
+        let extension = if is_last {
+            overtake(fixture, call, renew_last(&*ours, &held, longer)).await
+        } else {
+            overtake(fixture, call, renew(&*ours, &held, longer)).await
+        };
+        let has_ended = deadline(held.sent_at, held.ttl).remaining().is_zero();
+        match extension {
+            Ok(renewal) => extended.push((held.clone(), deadline(renewal.sent_at, renewal.ttl))),
+            // The machine may stall for the whole lease, and a store may report a conflict or refuse so long a ttl.
+            Err(error) if has_ended || matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::InvalidInput) => {
+                ours.abandon(&held.claim).await?;
+            }
+            Err(error) => return Err(error),
         }
     }
     if must_wait {
@@ -104,8 +117,8 @@ async fn an_overtaken_renewal_does_not_shorten_the_lease(fixture: &dyn Fixture, 
     }
     for (held, deadline) in extended {
         let (seen, promised) = (theirs.inspect(&held.claim.key).await?, deadline.remaining());
-        // The allowance of one ttl is for a store that rounds the remaining time down.
-        let is_kept = seen.held && seen.remaining.is_none_or(|remaining| remaining + ttl > promised);
+        // The allowance is for a store that rounds the remaining time down.
+        let is_kept = seen.held && seen.remaining.is_none_or(|remaining| remaining + ttl / 2 > promised);
         let step = format!("inspect of `{}` after an extension has overtaken a renewal for {ttl:?}", held.claim.key);
         expect_so(step, is_kept || promised.is_zero(), format!("a lock that is held for {promised:.0?}"), seen);
         ours.abandon(&held.claim).await?;
@@ -164,6 +177,6 @@ async fn take_by_force(fixture: &dyn Fixture, client: &dyn Backend, key: &LockKe
 }
 
 /// A store may answer the loser of a race with a transient error, after which the driver would try again.
-fn unless_in_conflict<T>(answer: Result<Option<T>>) -> Result<Option<T>> {
+fn unless_in_conflict(answer: Result<Option<Grant>>) -> Result<Option<Grant>> {
     answer.or_else(|error| if error.kind() == ErrorKind::Unavailable { Ok(None) } else { Err(error) })
 }
