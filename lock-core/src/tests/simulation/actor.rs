@@ -1,4 +1,4 @@
-//! One process: the real `Locks` on a runtime with its own clock, and users that acquire and hold the lock.
+//! One process: the real `Locks` with its runtimes, its own clock, its users and their jobs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,32 +6,33 @@ use std::time::Duration;
 use fastrand::Rng;
 use futures_util::FutureExt;
 use lock_testkit::simulation::{Clock, MILLI, Nanos, Report, nanos};
-use tokio::runtime::Runtime;
-use tokio::task::JoinHandle;
-use tokio::time::{Instant, advance, sleep, sleep_until, timeout};
+use tokio::time::sleep;
 
 use super::Flaw;
 use super::backend::{Message, Outbox, SimulatedBackend};
 use super::hold_log::HoldLog;
+use super::jobs::Jobs;
 use super::plan::Plan;
 use super::progress::{Caller, Outcomes};
-use crate::clock::suspend;
-use crate::{Lease, LockGuard, Locks, Options};
+use super::runtimes::Runtimes;
+use super::user::User;
+use crate::{Locks, Options};
 
 /// All its events happen at whole milliseconds of its own clock, like tokio's timers.
 pub(super) struct Actor {
-    runtime: Runtime,
+    runtimes: Runtimes,
     outbox: Arc<Outbox>,
-    log: Arc<HoldLog>,
-    users: Vec<JoinHandle<()>>,
+    pub(super) log: Arc<HoldLog>,
+    jobs: Arc<Jobs>,
     /// Kept until the end, so that the keeper keeps running.
     locks: Locks,
     clock: Clock,
-    start: Instant,
-    /// How far the clock that counts suspend is ahead of the timers.
-    suspended: Duration,
     /// The reading of the clock that counts suspend.
     reading: Nanos,
+    /// Two runtimes take turns of this length, unless one stalls.
+    turn: Nanos,
+    /// The reading at which the other runtime is driven.
+    switch_at: Nanos,
 }
 
 impl Actor {
@@ -43,28 +44,31 @@ impl Actor {
         flaw: Option<Flaw>,
         traced: bool,
     ) -> Self {
-        let mut runtime = tokio::runtime::Builder::new_current_thread();
-        let runtime =
-            runtime.enable_time().start_paused(true).build().expect("a runtime without I/O needs no system resources");
-        let _entered = runtime.enter();
-        suspend::pretend(Duration::ZERO);
-        let outbox = Arc::<Outbox>::default();
-        let options = Options::new().with_unavailable_after(plan.unavailable_after);
-        let locks = Locks::with_options(SimulatedBackend::new(&outbox, plan.request_timeout, flaw), options);
-        let log = Arc::new(HoldLog::new(traced));
-        let clock = Clock::new(plan.actors[number].ppm);
-        let users = (0..plan.actors[number].users).map(|_| {
-            let (locks, log) = (locks.clone(), Arc::clone(&log));
+        let own = &plan.actors[number];
+        let mut runtimes = Runtimes::new(own.has_two_runtimes);
+        let (outbox, jobs) = (Arc::<Outbox>::default(), Arc::<Jobs>::default());
+        let mut options = Options::new().with_unavailable_after(plan.unavailable_after).with_grace(plan.ttl);
+        options.max_hold = own.max_hold;
+        options.keeper_on = own.has_keeper_on.then(|| runtimes.last());
+        let locks = Locks::with_options(SimulatedBackend::new(&outbox, plan, flaw), options);
+        let log = Arc::new(runtimes.block_on(async { HoldLog::new(traced) }));
+        let clock = Clock::new(own.ppm);
+        let until = clock.reading(plan.faults_end);
+        for user in 0..own.users {
+            let (locks, log, outcomes) = (locks.clone(), Arc::clone(&log), Arc::clone(outcomes));
             if let Some(hiccup) = plan.hiccup.clone() {
-                let (outcomes, until) = (Arc::clone(outcomes), plan.faults_end);
-                return runtime.spawn(Caller { locks, log, rng: rng.fork(), hiccup, outcomes, until }.run());
+                runtimes.spawn_user(user, Caller { locks, log, rng: rng.fork(), hiccup, outcomes, until }.run());
+            } else {
+                // A shutdown wakes the waiters of several keys in an order that the seed does not determine.
+                let (jobs, uses_sets) = (Arc::clone(&jobs), own.shuts_down_after.is_none());
+                runtimes.spawn_user(user, User { locks, log, jobs, outcomes, ttl: plan.ttl, uses_sets, until }.run());
             }
-            let user = User { locks, log, rng: rng.fork(), ttl: plan.ttl, until: clock.reading(plan.faults_end) };
-            runtime.spawn(user.run())
-        });
-        let (users, start) = (users.collect(), Instant::now());
-        drop(_entered);
-        Self { runtime, outbox, log, users, locks, clock, start, suspended: Duration::ZERO, reading: 0 }
+        }
+        if let Some(time) = own.shuts_down_after {
+            runtimes.spawn_user(0, shut_down(locks.clone(), Arc::clone(&log), time));
+        }
+        let turn = nanos(plan.ttl) / 20 / MILLI * MILLI;
+        Self { runtimes, outbox, log, jobs, locks, clock, reading: 0, turn, switch_at: turn }
     }
 
     /// The world's time that the actor has reached.
@@ -72,38 +76,61 @@ impl Actor {
         self.clock.when(self.reading)
     }
 
-    /// Runs the actor until it sends a message or the world's time is `until`. Returns the messages.
+    /// Runs the actor at most until it sends a message or the world's time is `until`. Returns the messages.
     pub(super) fn run(&mut self, until: Nanos) -> Vec<Message> {
-        let until = self.timer(self.reading_at(until).max(self.reading + MILLI));
-        suspend::pretend(self.suspended);
-        let now = self.runtime.block_on(async {
+        if self.switch_at <= self.reading {
+            let has_work =
+                self.runtimes.has_users() || self.jobs.next_end().is_some() || !self.locks.handle.driver.is_idle();
+            // Longer turns save time. They must go on, because a replaced keeper can still cause a release.
+            self.switch_for(if has_work { self.turn } else { self.turn * 20 });
+        }
+        let until = self.reading_at(until).min(self.switch_at).min(self.jobs.next_end().unwrap_or(Nanos::MAX));
+        self.runtimes.block_on(async {
+            self.jobs.end_due(self.reading);
             tokio::select! {
                 biased;
                 () = self.outbox.sent.notified() => {}
-                () = sleep_until(until) => {}
+                () = self.jobs.started.notified() => {}
+                () = sleep(duration((until - self.reading).max(MILLI))) => {}
             }
-            Instant::now()
         });
-        self.note_time(now);
+        self.reading = nanos(self.runtimes.elapsed());
         self.outbox.take()
+    }
+
+    /// Stalls the runtime that has just run, if there is another one that is not stalled.
+    pub(super) fn stall(&mut self, during: Nanos) {
+        if self.switch_at <= self.reading + self.turn {
+            self.switch_for(during / MILLI * MILLI);
+        }
+    }
+
+    fn switch_for(&mut self, time: Nanos) {
+        self.runtimes.switch();
+        self.switch_at = if self.runtimes.has_two() { self.reading + time } else { Nanos::MAX };
+    }
+
+    /// Ends one of two runtimes. If the keeper ends with it, only a call starts the next one, so one follows later.
+    pub(super) fn end_runtime(&mut self, next_call_after: Duration) {
+        self.runtimes.end_one();
+        let locks = self.locks.clone();
+        self.runtimes.spawn_user(0, async move {
+            sleep(next_call_after).await;
+            locks.handle.driver.supervisor().ensure_keeper();
+        });
     }
 
     /// Stops the process for `during` of the world's time. Timers that are due meanwhile fire late.
     pub(super) fn stop(&mut self, during: Nanos) {
         let until = self.reading_at(self.now() + during);
-        let jump = Duration::from_nanos((until - self.reading).unsigned_abs());
-        let now = self.runtime.block_on(async {
-            // Only the clock moves, so the process sees replies that arrived meanwhile before its timers.
-            let _moved = advance(jump).now_or_never();
-            Instant::now()
-        });
-        self.note_time(now);
+        self.runtimes.skip(duration(until - self.reading));
+        self.reading = until;
     }
 
     /// Suspends the machine for `during` of the world's time.
     pub(super) fn suspend(&mut self, during: Nanos) {
         let until = self.reading_at(self.now() + during);
-        self.suspended += Duration::from_nanos((until - self.reading).unsigned_abs());
+        self.runtimes.suspended += duration(until - self.reading);
         self.reading = until;
     }
 
@@ -111,7 +138,7 @@ impl Actor {
     pub(super) fn jump(&mut self, by: Nanos) {
         let by = by / MILLI * MILLI;
         self.clock.step(self.now(), by);
-        self.suspended += Duration::from_nanos(by.unsigned_abs());
+        self.runtimes.suspended += duration(by);
         self.reading += by;
     }
 
@@ -122,12 +149,12 @@ impl Actor {
     }
 
     /// Ends the actor. Returns its holds in the world's time, and adds faults for anything that is left behind.
-    pub(super) fn end(self, report: &mut Report) -> Vec<(Nanos, Nanos)> {
-        for user in self.users {
+    pub(super) fn end(mut self, report: &mut Report) -> Vec<(Nanos, Nanos)> {
+        for user in self.runtimes.take_users() {
             match user.now_or_never() {
                 None => report.faults.push("a user still waits or holds at the end".to_owned()),
                 Some(Err(panic)) => report.faults.push(format!("a user panicked: {panic}")),
-                Some(Ok(())) => {}
+                Some(Ok(_)) => {}
             }
         }
         if !self.locks.handle.driver.is_idle() {
@@ -142,86 +169,16 @@ impl Actor {
     fn reading_at(&self, at: Nanos) -> Nanos {
         -(-self.clock.reading(at)).div_euclid(MILLI) * MILLI
     }
-
-    /// When timers that are due at `reading` fire.
-    fn timer(&self, reading: Nanos) -> Instant {
-        self.start + Duration::from_nanos(reading.unsigned_abs()) - self.suspended
-    }
-
-    fn note_time(&mut self, now: Instant) {
-        self.reading = nanos(now - self.start + self.suspended);
-    }
 }
 
-/// A task that acquires the lock again and again.
-struct User {
-    locks: Locks,
-    log: Arc<HoldLog>,
-    rng: Rng,
-    ttl: Duration,
-    /// By the actor's clock.
-    until: Nanos,
+async fn shut_down(locks: Locks, log: Arc<HoldLog>, after: Duration) {
+    sleep(after).await;
+    log.entries().shut_down_at = Some(log.now());
+    log.note(|| "shuts down".to_owned());
+    let answer = locks.shutdown().await;
+    log.note(|| format!("has shut down: {answer:?}"));
 }
 
-impl User {
-    async fn run(mut self) {
-        while self.log.now() < self.until {
-            sleep(self.up_to(self.ttl / 2)).await;
-            if let Some(guard) = self.acquire().await {
-                self.hold(guard).await;
-            }
-        }
-    }
-
-    async fn acquire(&mut self) -> Option<LockGuard> {
-        let lease = if self.rng.u8(..4) == 0 { Lease::fixed(self.ttl) } else { Lease::renewed(self.ttl) };
-        let lock = self.locks.lock("k").expect("`k` is a valid key").with_lease(lease);
-        let limit = self.up_to(self.ttl * 3);
-        let answer = match self.rng.u8(..8) {
-            0 => lock.try_acquire().await.transpose(),
-            1 => Some(lock.acquire_within(limit).await),
-            // The future is dropped midway.
-            2 => timeout(limit, lock.acquire()).await.ok(),
-            _ => Some(lock.acquire().await),
-        };
-        match answer? {
-            Ok(guard) => Some(guard),
-            Err(error) => {
-                self.log.note(|| format!("fails: {error}"));
-                None
-            }
-        }
-    }
-
-    /// Holds the lock until the work is done, the lock is lost, or the run ends.
-    async fn hold(&mut self, guard: LockGuard) {
-        let hold = self.log.begin(&guard);
-        if self.rng.u8(..4) == 0 {
-            sleep(self.up_to(self.ttl).min(self.left())).await;
-            let ttl = self.ttl / 2 + self.up_to(self.ttl * 2);
-            let answer = guard.extend(ttl).await;
-            self.log.note(|| format!("extends to {ttl:?}: {answer:?}"));
-        }
-        let work = self.up_to(self.ttl * 3).min(self.left());
-        tokio::select! {
-            biased;
-            reason = guard.lost() => self.log.note(|| format!("loses the lock: {reason}")),
-            () = sleep(work) => {}
-        }
-        self.log.end(hold, &guard);
-        if self.rng.bool() {
-            drop(guard);
-        } else {
-            let answer = guard.release().await;
-            self.log.note(|| format!("releases the lock: {answer:?}"));
-        }
-    }
-
-    fn left(&self) -> Duration {
-        Duration::from_nanos((self.until - self.log.now()).max(0).unsigned_abs())
-    }
-
-    fn up_to(&mut self, most: Duration) -> Duration {
-        most.mul_f64(self.rng.f64())
-    }
+fn duration(time: Nanos) -> Duration {
+    Duration::from_nanos(time.unsigned_abs())
 }

@@ -1,20 +1,22 @@
 //! The backend of an actor's driver. It hands requests to the world, which decides whether and when they arrive.
 
+use std::future::pending;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::sync::{Notify, oneshot};
-use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::Flaw;
+use super::plan::{Design, Plan};
 use super::store::{Op, StoreReply};
 use crate::backend::wait::{self, Attempt, Signal};
 use crate::backend::{
-    Backend, Claim, ClaimId, Fencing, Grant, Guarantees, Inspection, Renew, Renewal, Stop, Undone, async_trait,
+    Backend, Claim, ClaimId, Fencing, Grant, Guarantees, Inspection, Renew, Renewal, RequestLimit, Stop, Undone,
+    async_trait,
 };
 use crate::tests::store::GUARANTEES;
-use crate::{Effect, Error, ErrorKind, Lease, LockKey, Mode, Moment, Owner, Release, Result, lease};
+use crate::{Effect, Error, ErrorKind, FencingToken, Lease, LockKey, Mode, Moment, Owner, Release, Result, lease};
 
 /// A backend whose only store is the store of the world.
 #[derive(Debug)]
@@ -22,6 +24,8 @@ pub(super) struct SimulatedBackend {
     outbox: Arc<Outbox>,
     /// How long the backend waits for an answer.
     request_timeout: Duration,
+    growing: RequestLimit,
+    design: Design,
     flaw: Option<Flaw>,
 }
 
@@ -39,6 +43,7 @@ pub(super) struct Message {
     pub(super) claim: ClaimId,
     pub(super) mode: Mode,
     pub(super) ttl: Duration,
+    pub(super) token: Option<u64>,
     /// Dropped if no answer will arrive. The sender does not notice that.
     pub(super) reply: oneshot::Sender<StoreReply>,
 }
@@ -54,53 +59,54 @@ impl Outbox {
 }
 
 impl SimulatedBackend {
-    pub(super) fn new(outbox: &Arc<Outbox>, request_timeout: Duration, flaw: Option<Flaw>) -> Self {
-        Self { outbox: Arc::clone(outbox), request_timeout, flaw }
+    pub(super) fn new(outbox: &Arc<Outbox>, &Plan { request_timeout, design, .. }: &Plan, flaw: Option<Flaw>) -> Self {
+        let growing = RequestLimit::new(request_timeout, design.timeout_grows);
+        Self { outbox: Arc::clone(outbox), request_timeout, growing, design, flaw }
     }
 
-    /// Sends one request and waits for its answer. A refusal is an inner error with the remaining time of the entry, if
-    /// any.
-    async fn ask(&self, op: Op, claim: &Claim, ttl: Duration) -> Result<std::result::Result<(), Option<Duration>>> {
-        let over = Instant::now() + self.request_timeout;
-        let (reply, answered) = oneshot::channel();
-        self.outbox.messages().push(Message {
-            op,
-            key: claim.key.clone(),
-            claim: claim.id,
-            mode: claim.mode,
-            ttl,
-            reply,
-        });
+    /// Sends one request and waits for its answer.
+    async fn ask(&self, op: Op, claim: &Claim, token: Option<FencingToken>, ttl: Duration) -> Result<StoreReply> {
+        let ((reply, answered), token) = (oneshot::channel(), token.map(FencingToken::value));
+        let (key, mode) = (claim.key.clone(), claim.mode);
+        self.outbox.messages().push(Message { op, key, claim: claim.id, mode, ttl, token, reply });
         self.outbox.sent.notify_one();
-        match timeout_at(over, answered).await {
-            Ok(Ok(StoreReply::Yes)) => return Ok(Ok(())),
-            Ok(Ok(StoreReply::No(remaining))) => return Ok(Err(remaining)),
-            Ok(Ok(StoreReply::Refused)) => {
-                return Err(error(ErrorKind::Unavailable, Effect::None, "connection refused"));
+        let mut answer = Box::pin(async {
+            match answered.await {
+                Ok(StoreReply::Refused) => Err(error(ErrorKind::Unavailable, Effect::None, "connection refused")),
+                Ok(StoreReply::Torn) => Err(error(ErrorKind::Unavailable, Effect::Unknown, "half a reply")),
+                Ok(StoreReply::Full) => Err(error(ErrorKind::Rejected, Effect::None, "full").temporary()),
+                Ok(answer) => Ok(answer),
+                Err(_lost) => pending().await,
             }
-            Ok(Ok(StoreReply::Torn)) => return Err(error(ErrorKind::Unavailable, Effect::Unknown, "half a reply")),
-            Ok(Ok(StoreReply::Full)) => return Err(error(ErrorKind::Rejected, Effect::None, "full").temporary()),
-            Ok(Err(_lost)) => sleep_until(over).await,
-            Err(_elapsed) => {}
-        }
-        Err(error(ErrorKind::Unavailable, Effect::Unknown, "no answer"))
+        });
+        self.growing.timeout(self.request_timeout, &mut answer).await.unwrap_or_else(|waited| {
+            self.growing.await_late_reply(waited, async { answer.await.is_ok() });
+            Err(error(ErrorKind::Unavailable, Effect::Unknown, "no answer"))
+        })
     }
 
     async fn attempt(&self, claim: &Claim) -> Result<Attempt> {
         let sent_at = Moment::now();
         let ttl = claim.lease.ttl();
-        Ok(match self.ask(Op::Acquire, claim, ttl).await? {
-            Ok(()) => Attempt::Granted(Grant::new(claim.clone(), self.counted_from(sent_at, ttl), ttl)),
-            Err(remaining) => Attempt::Busy { remaining },
+        Ok(match self.ask(Op::Acquire, claim, None, ttl).await? {
+            StoreReply::Granted { token } => {
+                let grant = Grant::new(claim.clone(), self.counted_from(sent_at, ttl), ttl);
+                Attempt::Granted(grant.with_fencing_token(FencingToken::new(token)))
+            }
+            StoreReply::No(remaining) => Attempt::Busy { remaining },
+            other => unreachable!("{other:?}"),
         })
     }
 
-    async fn renew_one(&self, renew: &Renew<'_>) -> Result<Renewal> {
+    async fn renew_one(&self, &Renew { grant, ttl, last }: &Renew<'_>) -> Result<Renewal> {
         let sent_at = Moment::now();
-        match self.ask(Op::Renew, &renew.grant.claim, renew.ttl).await? {
-            Ok(()) => Ok(Renewal::new(self.counted_from(sent_at, renew.ttl), renew.ttl)),
-            Err(_) => Err(error(ErrorKind::Lost, Effect::None, "this claim no longer holds the lock")),
+        let write = if last { Op::RenewLast } else { Op::Renew };
+        for op in self.design.reads_first.then_some(Op::Read).into_iter().chain([write]) {
+            if let StoreReply::No(_) = self.ask(op, &grant.claim, grant.fencing_token, ttl).await? {
+                return Err(error(ErrorKind::Lost, Effect::None, "this claim no longer holds the lock"));
+            }
         }
+        Ok(Renewal::new(self.counted_from(sent_at, ttl), ttl))
     }
 
     /// The instant from which a lease counts, if its request was sent at `sent_at` and is answered now.
@@ -121,7 +127,13 @@ impl Backend for SimulatedBackend {
     }
 
     fn guarantees(&self) -> Guarantees {
-        Guarantees { fencing: Fencing::None, reentrant: false, request_limit: self.request_timeout, ..GUARANTEES }
+        let Design { wake_up, outlives_client, .. } = self.design;
+        let (fencing, request_limit) = (Fencing::ServerClock, self.request_timeout);
+        Guarantees { fencing, reentrant: false, request_limit, wake_up, outlives_client, ..GUARANTEES }
+    }
+
+    fn grown_request_limit(&self) -> Option<Duration> {
+        self.growing.grown()
     }
 
     fn supports(&self, _: Mode) -> bool {
@@ -148,14 +160,14 @@ impl Backend for SimulatedBackend {
 
     async fn release(&self, grant: &Grant) -> Result<Release> {
         let op = if self.flaw == Some(Flaw::BlindRelease) { Op::BlindRelease } else { Op::Release };
-        Ok(match self.ask(op, &grant.claim, Duration::ZERO).await? {
-            Ok(()) => Release::Released,
-            Err(_) => Release::NotHeld,
-        })
+        let answer = self.ask(op, &grant.claim, grant.fencing_token, Duration::ZERO).await?;
+        let StoreReply::Released { waiters } = answer else { return Ok(Release::NotHeld) };
+        grant.report_waiters(waiters, 1);
+        Ok(Release::Released)
     }
 
     async fn abandon(&self, claim: &Claim) -> Result<Undone> {
-        let _was_there = self.ask(Op::Abandon, claim, Duration::ZERO).await?;
+        let _was_there = self.ask(Op::Abandon, claim, None, Duration::ZERO).await?;
         Ok(Undone::MayStillLand)
     }
 
@@ -170,7 +182,8 @@ impl Backend for SimulatedBackend {
             mode: Mode::Shared,
             keeper_thread: false,
         };
-        Ok(Inspection { held: self.ask(Op::Inspect, &reader, Duration::ZERO).await?.is_ok(), ..Inspection::default() })
+        let answer = self.ask(Op::Inspect, &reader, None, Duration::ZERO).await?;
+        Ok(Inspection { held: matches!(answer, StoreReply::Yes), ..Inspection::default() })
     }
 
     async fn list(&self, _: &str) -> Result<Vec<LockKey>> {

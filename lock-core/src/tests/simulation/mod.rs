@@ -1,21 +1,27 @@
 //! Runs the real driver in a simulated world: several processes with their own clocks, a network that loses, delays,
 //! duplicates and reorders messages, and a store with outages. A seed determines the whole run.
 //!
-//! Each actor is a runtime with a paused clock. The world has its own time, which the actors cannot see. It runs the
-//! actors in turn and carries their messages. At the end it checks that there were never two holders inside their
-//! leases, and that the actors have left nothing behind. Runs with only one short fault must also make [`progress`].
+//! Each actor has one or two [`runtimes`] with paused clocks. The world has its own time, which the actors cannot see.
+//! It runs the actors in turn and carries their messages. It checks these rules:
+//!
+//! - The work of two holders never overlaps inside their leases. That includes jobs, and the delay of a release.
+//! - No term of an election and no run starts beside a job of its own process.
+//! - A run is recorded only if its body and all its jobs have finished.
+//! - The actors leave nothing behind.
+//! - With only one short fault, they also make [`progress`].
 //!
 //! The store is a model, so this finds no bugs in client libraries, sockets, scripts or parallel threads. It also
-//! leaves out wake-ups by message, fencing, and several keys under more than one fault. The simulations in
-//! `lock-redlock` and `lock-redis` cover the tokens of Redlock and of the fair lock, and the fair lock's wake-ups. None
-//! of the three covers votes that a Redlock round leaves to expire.
+//! leaves out the watchdog, sessions and wake-ups by message. `lock-redlock` has its own simulation.
 
 mod actor;
 mod backend;
 mod hold_log;
+mod jobs;
 mod plan;
 mod progress;
+mod runtimes;
 mod store;
+mod user;
 mod world;
 
 use lock_testkit::simulation::Simulation;
@@ -35,11 +41,15 @@ enum Flaw {
     BlindRelease,
     /// A delayed copy of a request shortens the ttl of the entry.
     LateRequestShortens,
+    /// Delayed requests are harmless, but a replaced keeper that goes on with its renewal shortens the ttl.
+    OvertakenRenewalShortens,
     /// The store loses its data, once.
     ForgetfulStore,
     /// The store's clock jumps forward, once.
     StoreClockAhead,
 }
+
+const QUICK_SEEDS: u64 = 500;
 
 /// The simulation. `HASP_SEEDS` sets the number of seeds, and `HASP_SEED` selects a single one.
 const SIMULATION: Simulation<Flaw> =
@@ -47,7 +57,7 @@ const SIMULATION: Simulation<Flaw> =
 
 #[test]
 fn there_are_never_two_holders_inside_their_leases_and_nothing_is_left_behind() {
-    SIMULATION.with_seeds(quick_or_full(500, 10_000)).assert_sound();
+    SIMULATION.with_seeds(quick_or_full(QUICK_SEEDS, 10_000)).assert_sound();
 }
 
 #[test]
@@ -57,16 +67,17 @@ fn one_short_fault_changes_only_how_long_the_calls_take() {
 }
 
 #[test]
-fn each_known_flaw_is_found_within_two_thousand_seeds() {
+fn each_known_flaw_is_found_within_the_seeds_of_the_quick_tier() {
     let flaws = [
         Flaw::DeadlineFromReply,
         Flaw::NoDriftAllowance,
         Flaw::BlindRelease,
         Flaw::LateRequestShortens,
+        Flaw::OvertakenRenewalShortens,
         Flaw::ForgetfulStore,
         Flaw::StoreClockAhead,
     ];
-    SIMULATION.assert_finds(flaws, 2_000);
+    SIMULATION.assert_finds(flaws, QUICK_SEEDS);
 }
 
 #[test]

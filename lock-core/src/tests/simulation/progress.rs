@@ -11,7 +11,7 @@ use fastrand::Rng;
 use futures_util::future::try_join_all;
 use lock_testkit::simulation::{MILLI, Nanos};
 
-use super::hold_log::HoldLog;
+use super::hold_log::{HoldLog, WorkKind};
 use crate::tests::{ms, pass};
 use crate::{ErrorKind, Lease, Lock, LockGuard, Locks, Mode, Result};
 
@@ -66,6 +66,10 @@ impl Outcomes {
         wrong.chain(self.failures.lock().unwrap().clone()).collect()
     }
 
+    pub(super) fn fail(&self, failure: String) {
+        self.failures.lock().unwrap().push(failure);
+    }
+
     fn add_runs(&self, job: u32, runs: u32) {
         *self.runs.lock().unwrap().entry(job).or_default() += runs;
     }
@@ -87,7 +91,7 @@ impl Caller {
         while self.log.now() < self.until {
             pass(ms(self.rng.u64(..200))).await;
             if let Err(error) = self.play(round).await {
-                self.outcomes.failures.lock().unwrap().push(format!("{:?}: {error}", self.hiccup));
+                self.outcomes.fail(format!("{:?}: {error}", self.hiccup));
             }
             round += 1;
         }
@@ -145,8 +149,7 @@ impl Caller {
     }
 
     async fn work(&self, guard: &LockGuard) {
-        let hold = self.log.begin(guard);
+        let _work = self.log.begin(guard, WorkKind::BareGuard);
         pass(ms(50)).await;
-        self.log.end(hold, guard);
     }
 }

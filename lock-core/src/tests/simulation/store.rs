@@ -1,7 +1,9 @@
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use lock_testkit::simulation::{Clock, Nanos, nanos};
 
+use super::Flaw;
 use crate::Mode;
 use crate::backend::Predecessors;
 
@@ -10,9 +12,10 @@ use crate::backend::Predecessors;
 #[derive(Debug)]
 pub(super) struct Store {
     pub(super) clock: Clock,
-    /// Whether a delayed request may shorten the ttl of the entry.
-    shortens: bool,
+    flaw: Option<Flaw>,
     entries: Vec<Entry>,
+    /// The key and the claim of each refusal since the last release of that key.
+    waiters: BTreeSet<(usize, usize)>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -22,6 +25,9 @@ struct Entry {
     mode: Mode,
     /// By the store's clock.
     until: Nanos,
+    token: u64,
+    /// When the newest request that has written it was sent.
+    sent_at: Nanos,
 }
 
 /// A request to the store.
@@ -33,12 +39,18 @@ pub(super) struct Request {
     pub(super) claim: usize,
     pub(super) mode: Mode,
     pub(super) ttl: Duration,
+    /// The fencing token, if the request is about a grant.
+    pub(super) token: Option<u64>,
+    pub(super) sent_at: Nanos,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Op {
     Acquire,
+    /// The first of the two requests of a renewal.
+    Read,
     Renew,
+    RenewLast,
     Release,
     /// A release that does not check the owner. Some strategies do this, but ours must not.
     BlindRelease,
@@ -50,6 +62,12 @@ pub(super) enum Op {
 #[derive(Clone, Copy, Debug)]
 pub(super) enum StoreReply {
     Yes,
+    Granted {
+        token: u64,
+    },
+    Released {
+        waiters: u64,
+    },
     /// The claim does not hold the lock. If another claim holds it, this is the remaining time.
     No(Option<Duration>),
     /// The connection was refused, so the request had no effect.
@@ -61,26 +79,49 @@ pub(super) enum StoreReply {
 }
 
 impl Store {
-    pub(super) fn new(clock: Clock, shortens: bool) -> Self {
-        Self { clock, shortens, entries: Vec::new() }
+    pub(super) fn new(clock: Clock, flaw: Option<Flaw>) -> Self {
+        Self { clock, flaw, entries: Vec::new(), waiters: BTreeSet::new() }
     }
 
     /// Applies a request at the world's time `at`.
     pub(super) fn apply(&mut self, at: Nanos, request: Request) -> StoreReply {
         let now = self.clock.reading(at);
         let until = now + nanos(request.ttl);
-        let Request { op, key, claim, mode, .. } = request;
+        let Request { op, key, claim, mode, token, sent_at, .. } = request;
         self.entries.retain(|entry| now < entry.until);
         let holders = || self.entries.iter().filter(|entry| entry.key == key);
         let fits = holders().map(|entry| entry.mode).collect::<Predecessors>().admit(mode);
         let remaining = holders().map(|entry| Duration::from_nanos((entry.until - now).unsigned_abs())).min();
-        match (op, self.entries.iter_mut().find(|entry| entry.claim == claim)) {
+        let is_own = |entry: &&mut Entry| entry.claim == claim && token.is_none_or(|token| token == entry.token);
+        match (op, self.entries.iter_mut().find(is_own)) {
+            (Op::Read, Some(_)) => {}
             (Op::Inspect, _) if remaining.is_some() => {}
             (Op::BlindRelease, _) if remaining.is_some() => self.entries.retain(|entry| entry.key != key),
-            (Op::Acquire, None) if fits => self.entries.push(Entry { key, claim, mode, until }),
-            (Op::Acquire | Op::Renew, Some(entry)) if self.shortens => entry.until = until,
-            (Op::Acquire | Op::Renew, Some(entry)) => entry.until = entry.until.max(until),
-            (Op::Release | Op::Abandon, Some(_)) => self.entries.retain(|entry| entry.claim != claim),
+            (Op::Acquire, None) if fits => {
+                // The token shows a clock, so that fairness does not read the real one.
+                let token = at.unsigned_abs() / 1_000;
+                self.entries.push(Entry { key, claim, mode, until, token, sent_at });
+                self.waiters.remove(&(key, claim));
+                return StoreReply::Granted { token };
+            }
+            (Op::Acquire, None) => {
+                self.waiters.insert((key, claim));
+                return StoreReply::No(remaining);
+            }
+            (Op::Acquire | Op::Renew | Op::RenewLast, Some(entry)) => {
+                let may_shorten = op == Op::RenewLast
+                    || self.flaw == Some(Flaw::LateRequestShortens) && sent_at < entry.sent_at
+                    || self.flaw == Some(Flaw::OvertakenRenewalShortens) && entry.sent_at < sent_at;
+                entry.until = if may_shorten { until } else { until.max(entry.until) };
+                entry.sent_at = entry.sent_at.max(sent_at);
+                return StoreReply::Granted { token: entry.token };
+            }
+            (Op::Release | Op::Abandon, Some(_)) => {
+                self.entries.retain(|entry| entry.claim != claim);
+                let before = self.waiters.len();
+                self.waiters.retain(|(wanted, _)| *wanted != key);
+                return StoreReply::Released { waiters: (before - self.waiters.len()) as u64 };
+            }
             _ => return StoreReply::No(remaining),
         }
         StoreReply::Yes

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use fastrand::Rng;
-use lock_testkit::simulation::{Clock, Hold, Nanos, Report, show};
+use lock_testkit::simulation::{Clock, Hold, Nanos, Report, nanos, show};
 use tokio::sync::oneshot;
 
 use super::Flaw;
@@ -26,6 +26,8 @@ pub(super) struct World {
     store: Store,
     /// Until when the store is unavailable.
     away: Nanos,
+    /// Until when it is slow.
+    slow: Nanos,
     /// Sorted by time. Events of the same time are sorted by creation.
     events: BTreeMap<(Nanos, u64), Event>,
     next_event: u64,
@@ -55,16 +57,17 @@ enum Event {
 impl World {
     pub(super) fn new(seed: u64, draw: impl FnOnce(&mut Rng) -> Plan, flaw: Option<Flaw>, traced: bool) -> Self {
         let mut rng = Rng::with_seed(seed);
-        // The jitter of the driver.
+        // The jitter of the driver, and the choices of the users.
         fastrand::seed(rng.u64(..));
         let (plan, outcomes) = (draw(&mut rng), Arc::default());
         let actors =
             (0..plan.actors.len()).map(|number| Actor::new(&plan, number, &mut rng, &outcomes, flaw, traced)).collect();
         let mut world = Self {
             actors,
-            store: Store::new(Clock::new(plan.store_ppm), flaw == Some(Flaw::LateRequestShortens)),
+            store: Store::new(Clock::new(plan.store_ppm), flaw),
             rng,
             away: 0,
+            slow: 0,
             events: BTreeMap::new(),
             next_event: 0,
             claims: HashMap::new(),
@@ -101,18 +104,28 @@ impl World {
             trace.extend(notes.map(|(at, note)| (at, format!("actor {number} {note}"))));
         }
         let now = self.actors[number].now();
+        // Waiters send most requests, and would otherwise cause most stalls.
+        let is_of_holder = messages.iter().any(|message| message.token.is_some());
+        let stalls = self.plan.actors[number].stalls / if is_of_holder { 1.0 } else { 20.0 };
+        if !messages.is_empty() && self.happens(now, stalls) {
+            let during = self.rng.i64(0..nanos(self.plan.ttl) * 2);
+            self.fault(now, PlannedFault::Stall { actor: number, during });
+        }
         for message in messages {
             self.send(number, now, message);
         }
     }
 
     fn send(&mut self, actor: usize, now: Nanos, message: Message) {
+        if message.op == Op::Acquire && self.actors[actor].log.is_unfinished(&message.key) {
+            self.outcomes.fail(format!("actor {actor} records a run at {} whose work has not finished", show(now)));
+        }
         let next = self.claims.len();
         let claim = *self.claims.entry(message.claim).or_insert(next);
         let key = *self.keys.entry(message.key).or_insert(claim);
-        let request = Request { op: message.op, key, claim, mode: message.mode, ttl: message.ttl };
+        let Message { op, mode, ttl, token, reply, .. } = message;
+        let request = Request { op, key, claim, mode, ttl, token, sent_at: now };
         self.note(now, || format!("actor {actor} sends {request:?}"));
-        let reply = message.reply;
         if self.happens(now, self.plan.network.refused) {
             let delay = self.delay(actor, now);
             self.schedule(now + delay, Event::Reply { actor, request, answer: StoreReply::Refused, reply });
@@ -153,7 +166,8 @@ impl World {
                 if let Some(reply) = reply
                     && self.passes(actor, at, request)
                 {
-                    let delay = self.delay(actor, at);
+                    let delay =
+                        self.delay(actor, at) + if at < self.slow { nanos(self.plan.request_timeout) } else { 0 };
                     self.schedule(at + delay, Event::Reply { actor, request, answer, reply });
                 }
             }
@@ -173,6 +187,9 @@ impl World {
             PlannedFault::Stop { actor, during } => self.actors[actor].stop(during),
             PlannedFault::Suspend { actor, during } => self.actors[actor].suspend(during),
             PlannedFault::Jump { actor, by } => self.actors[actor].jump(by),
+            PlannedFault::Stall { actor, during } => self.actors[actor].stall(during),
+            PlannedFault::EndRuntime { actor } => self.actors[actor].end_runtime(self.plan.ttl * 3),
+            PlannedFault::Slow { during } => self.slow = at + during,
             PlannedFault::Away { during } => self.away = self.away.max(at + during),
             PlannedFault::Forget => self.store.forget(),
             PlannedFault::StoreJump { by } => self.store.clock.step(at, by),
@@ -237,7 +254,9 @@ impl Event {
             Self::Fault(
                 PlannedFault::Stop { actor, .. }
                 | PlannedFault::Suspend { actor, .. }
-                | PlannedFault::Jump { actor, .. },
+                | PlannedFault::Jump { actor, .. }
+                | PlannedFault::Stall { actor, .. }
+                | PlannedFault::EndRuntime { actor },
             )
             | Self::Request { actor, reply: Some(_), .. }
             | Self::Reply { actor, .. } => *actor == number,
