@@ -322,8 +322,8 @@ impl Lock {
     /// as the store is down or full, and logs that once. The leader resigns when `body` returns or the future is
     /// dropped. If `body` has returned but the release finds the lock already lost, the process competes again instead.
     ///
-    /// The process does not compete while [blocking work](LockGuard::spawn_blocking) of an earlier term still runs. If
-    /// that takes more than 10 s, a warning is logged.
+    /// The candidate does not compete while [blocking work](LockGuard::spawn_blocking) of an earlier term of its
+    /// [`Locks`](crate::Locks) still runs. If that takes more than 10 s, a warning is logged.
     ///
     /// To stop a candidate, drop this future or call [`Locks::shutdown`](crate::Locks::shutdown). The lock is released
     /// when `body` has stopped.

@@ -38,6 +38,8 @@ pub struct Options {
     /// How long the body of a [`run`](crate::LockGuard::run) or [blocking work](crate::LockGuard::spawn_blocking) may
     /// take to stop after a shutdown or `max_hold`. Default: 10 s. For this time a renewed lease is still renewed, and
     /// a shutdown waits. Afterwards the lease runs out.
+    ///
+    /// [`at_least_once`](crate::Once::at_least_once) waits as long for blocking work that its body has not awaited.
     pub grace: Duration,
     /// The runtime of the keeper. Default: the runtime of the first use. If this runtime ends, has no timers or is not
     /// driven, the keeper moves to the runtime of a caller.

@@ -50,8 +50,9 @@ impl Work {
         self.jobs.as_ref().is_some_and(|jobs| !jobs.running.is_empty())
     }
 
-    pub(crate) fn has_panicked_job(&self) -> bool {
-        self.jobs.as_ref().is_some_and(|jobs| jobs.has_panicked)
+    /// Whether a job still runs, or has panicked.
+    pub(crate) fn has_unfinished_jobs(&self) -> bool {
+        self.jobs.as_ref().is_some_and(|jobs| jobs.has_panicked || !jobs.running.is_empty())
     }
 
     /// The worker of the body and of each job; `None` for a job that waits for a thread.

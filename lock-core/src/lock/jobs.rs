@@ -1,7 +1,7 @@
 //! The work of an election's term or of a run includes its *jobs*, the closures of `spawn_blocking`.
 //!
-//! A lease keeps others away from its jobs only while it lasts. After a loss, this process still knows that they run.
-//! So it starts no term or run beside them, and leaves the lock to other processes meanwhile.
+//! A lease keeps others away from its jobs only while it lasts. After a loss, its `Locks` still knows that they run.
+//! So it starts no term or run beside them, and leaves the lock to other clients meanwhile.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use super::Lock;
-use crate::driver::HeldLease;
+use crate::driver::{HeldLease, STALL_TIMEOUT};
 use crate::{LockGuard, Result};
 
 /// After this time, a wait for jobs gets a warning.
@@ -27,6 +27,8 @@ where
                 biased;
                 () = driver.closing.raised() => driver.check_open("acquire")?,
                 () = returned(lock, &former) => {}
+                // The former lease may still need renewals.
+                never = driver.supervisor().supervise(Some(STALL_TIMEOUT)) => match never {},
             }
         }
         let guard = acquire().await?;
@@ -37,8 +39,7 @@ where
     }
 }
 
-/// Waits until the jobs of a lease have returned. It does not ask them to stop.
-pub(super) async fn returned(lock: &Lock, held: &HeldLease) {
+async fn returned(lock: &Lock, held: &HeldLease) {
     if timeout(LONG_WAIT, held.jobs_ended()).await.is_err() {
         lock.handle.driver.report.waits_for_job(&lock.key);
         held.jobs_ended().await;
@@ -46,5 +47,7 @@ pub(super) async fn returned(lock: &Lock, held: &HeldLease) {
 }
 
 fn former_holder_with_jobs(lock: &Lock) -> Option<Arc<HeldLease>> {
-    lock.handle.driver.leases_with_jobs(&lock.key).into_iter().find(|held| held.loss_for_work().is_some())
+    // A reader or permit counts only after a loss. Otherwise a stream of them could keep the caller out of the queue.
+    let end = |held: &HeldLease| if held.grant.claim.mode.is_exclusive() { held.loss_for_work() } else { held.loss() };
+    lock.handle.driver.leases_with_jobs(&lock.key).into_iter().find(|held| end(held).is_some())
 }

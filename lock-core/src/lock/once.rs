@@ -7,6 +7,8 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::time::timeout;
+
 use super::{Lock, jobs};
 use crate::driver::{Driver, Retries};
 use crate::{Effect, Error, ErrorKind, Lease, LockGuard, LockKey, Moment, Release, Result};
@@ -107,11 +109,12 @@ impl Once {
     /// The other machines wait for the lock, so one of them takes over after a failure or a crash. A failed write of
     /// the record is retried for as long as the lock's lease lasts. If the record cannot be written, the result is
     /// still [`Run::Done`]: a warning is logged, and the job may run again. Calls with the same
-    /// [owner](Lock::with_owner) do not wait for each other.
+    /// [owner](Lock::with_owner) do not wait for each other's bodies.
     ///
-    /// The run includes the [blocking work](LockGuard::spawn_blocking) that `body` starts. After `Ok`, the call waits
-    /// until that work has returned, and writes no record if it has panicked. To stop the work instead, return `Err`.
-    /// `body` does not start while such work of an earlier call still runs. Either wait logs a warning after 10 s.
+    /// The run includes the [blocking work](LockGuard::spawn_blocking) that `body` starts, so `body` should await it.
+    /// After `Ok`, the call waits for that work for at most [`Options::grace`](crate::Options::grace), and then asks it
+    /// to stop. If the work has not returned by then, or has panicked, the run is not recorded, with the same warning.
+    /// `body` does not start while blocking work of an earlier call of this [`Locks`](crate::Locks) still runs.
     ///
     /// # Errors
     ///
@@ -136,6 +139,7 @@ impl Once {
             return Ok(Run::Skipped);
         }
         let guard = jobs::acquire_after_former(&self.job, || self.job.acquire()).await?;
+        let held = guard.watch().held;
         guard.begin_work();
         let work = async {
             if self.is_recorded().await? {
@@ -144,7 +148,8 @@ impl Once {
             guard.check()?;
             let run = body(&guard).await.map_or_else(Run::Failed, Run::Done);
             if matches!(run, Run::Done(_)) {
-                jobs::returned(&self.job, &guard.watch().held).await;
+                // The wait must end, because blocking work may go on until its guard is gone.
+                let _returned_or_not = timeout(self.driver().options.grace, held.jobs_ended()).await;
             }
             Ok(run)
         };
@@ -153,13 +158,20 @@ impl Once {
             _ = guard.lost() => return Err(guard.check().expect_err("a lost lock stays lost")),
             run = work => run?,
         };
+        let is_unfinished = held.work(|work| work.has_unfinished_jobs());
         // If the lock is lost by now, a fence may have refused the work, so the run is not recorded. A loss after this
         // check does not prevent the record.
         guard.check()?;
-        if matches!(run, Run::Done(_))
-            && let Err(error) = self.record_finished(&guard).await
-        {
-            self.driver().report.run_unrecorded(&self.job.key, &error);
+        if matches!(run, Run::Done(_)) {
+            let recorded = if is_unfinished {
+                let message = "blocking work of the run has panicked or outlasted the grace; await it in the body";
+                Err(self.error(ErrorKind::InvalidInput, message))
+            } else {
+                self.record_within(guard.remaining()).await
+            };
+            if let Err(error) = recorded {
+                self.driver().report.run_unrecorded(&self.job.key, &error);
+            }
         }
         if guard.is_held() {
             guard.run(async |_| ()).await?;
@@ -235,14 +247,6 @@ impl Once {
         }
         let message = "the record of the run was not confirmed in time; check the store, or keep records for longer";
         Err(self.error(ErrorKind::Lost, message).with_effect(Effect::Unknown))
-    }
-
-    /// Records a run whose body has succeeded, unless a panic has left its blocking work half done.
-    async fn record_finished(&self, guard: &LockGuard) -> Result<bool> {
-        if guard.watch().held.work(|work| work.has_panicked_job()) {
-            return Err(self.error(ErrorKind::Backend, "blocking work of the run has panicked; correct that work"));
-        }
-        self.record_within(guard.remaining()).await
     }
 
     /// Returns the lock of the record. It is acquired, and then confirmed by a delayed release. Nothing renews it in

@@ -405,3 +405,14 @@ fn the_timeout_of_a_request_outlives_its_runtime() {
     drop(first);
     second.block_on(async { timeout(TTL * 3 / 4, request).await.unwrap().unwrap_err() });
 }
+
+#[test]
+fn a_candidate_that_waits_for_a_job_keeps_its_lease_renewed() {
+    let (store, first) = (Store::new(), first_runtime());
+    let lock = locks(&store).lock("k").unwrap().with_lease(Lease::renewed(TTL * 9));
+    let _job = first.block_on(lock.run(async |guard| guard.for_job())).unwrap();
+    continuing(&first).block_on(async {
+        timeout(TTL * 30, lock.elect(async |_| ())).await.unwrap_err();
+        assert!(store.holds("k"));
+    });
+}

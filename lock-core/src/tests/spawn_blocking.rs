@@ -152,7 +152,7 @@ fn a_loss_fails_the_work_that_runs_and_keeps_other_work_from_starting() {
 
 #[tokio::test(start_paused = true)]
 async fn a_run_is_recorded_only_when_its_work_has_returned_under_the_lock() {
-    for end in ["returns", "panics", "is lost"] {
+    for end in ["returns", "panics", "is lost", "hangs"] {
         let store = Store::new();
         let once = locks(&store).lock("k").unwrap().once("today", TTL * 600).unwrap();
         let ((go, gone), (begin, begun), same) = (mpsc::channel(), oneshot::channel(), once.clone());
@@ -171,6 +171,9 @@ async fn a_run_is_recorded_only_when_its_work_has_returned_under_the_lock() {
             store.clear("k");
             advance(TTL).await;
             assert!(run.is_finished(), "the caller learns of the loss at once");
+        } else if end == "hangs" {
+            advance(GRACE).await;
+            assert!(run.is_finished() && !watch.is_held() && store.holds("k"));
         }
         go.send(end).unwrap();
         let expected = if end == "is lost" { Err(ErrorKind::Lost) } else { Ok(Run::Done(())) };
