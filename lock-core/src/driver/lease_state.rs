@@ -444,13 +444,13 @@ impl LeaseState {
     }
 
     /// Handles the answer to a renewal that a newer one has overtaken, because the keeper that sent it was replaced.
-    /// The store may have applied the older one last and cut the newer ttl. So a renewed lease is renewed at once, and
-    /// a fixed lease uses the earlier of the two deadlines.
+    /// A backend that breaks the contract may have cut the newer ttl, but only after the newer request was sent. So a
+    /// renewed lease is renewed at once, and a fixed lease counts the shorter ttl from that request.
     fn apply_overtaken(&mut self, overtaken: &Renewal, now: Moment) {
         if self.renewed {
             self.renew_at = now;
         } else {
-            self.deadline = self.deadline.min(lease::deadline(overtaken.sent_at, overtaken.ttl));
+            self.deadline = self.deadline.min(lease::deadline(self.answered_at, overtaken.ttl));
             self.expire(false, now);
         }
     }

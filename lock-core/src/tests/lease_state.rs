@@ -129,7 +129,7 @@ impl Model {
             // The store may have applied this older request last.
             match self.is_renewed {
                 true => self.renew_by = self.now,
-                false => self.deadline = self.deadline.min(kept_until),
+                false => self.deadline = self.deadline.min(self.confirmed.0 + usable(ttl)),
             }
             return;
         }
@@ -328,7 +328,7 @@ fn an_overtaken_renewal_may_have_shortened_the_lease() {
         state
     };
     assert_eq!(overtaken(Lease::renewed(ms(8_000))).next_due(start), Some(at(6_000)), "it is renewed at once");
-    assert!(overtaken(Lease::fixed(ms(8_000))).deadline() <= at(12_000), "it uses the earlier deadline");
+    assert_eq!(overtaken(Lease::fixed(ms(8_000))).deadline(), at(5_000 + usable(9_000)), "it uses the shorter ttl");
 }
 
 #[test]
