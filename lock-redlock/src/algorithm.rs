@@ -34,6 +34,7 @@ use crate::ask::{self, SharedRound, Tally};
 use crate::batch::Batch;
 use crate::entry::Entry;
 use crate::error::{explain, too_late};
+use crate::held_tokens::HeldTokens;
 use crate::merge::{RefusalLog, Refusals};
 use crate::node::{Ballot, GrantId, VoteRenewal};
 use crate::nodes::Nodes;
@@ -49,6 +50,7 @@ use crate::{fencing, listeners};
 pub(crate) struct Algorithm {
     pub(crate) nodes: Nodes,
     pub(crate) settings: Settings,
+    tokens: HeldTokens,
 }
 
 /// The result of a round that acquires a lock.
@@ -59,10 +61,16 @@ pub(crate) enum Outcome {
 }
 
 impl Algorithm {
+    pub(crate) fn new(nodes: Nodes, settings: Settings) -> Self {
+        Self { nodes, settings, tokens: HeldTokens::default() }
+    }
+
     /// Runs one round to acquire the lock.
     pub(crate) async fn acquire(&self, claim: &Claim, ttl: &Ttl, entry: &Arc<Entry>) -> Result<Outcome> {
-        let Self { nodes, settings } = self;
+        let Self { nodes, settings, tokens } = self;
         let number = nodes.next_round();
+        // If this round repeats an acquisition and fails, step 5 also undoes the earlier grant.
+        let held = settings.fenced.then(|| tokens.remove(claim)).flatten();
 
         // Step 1: read the clock.
         let sent_at = Moment::now();
@@ -87,8 +95,12 @@ impl Algorithm {
                 let won = WonRound::new(number, round.clone());
                 let grant = Grant::new(claim.clone(), sent_at, ttl.given).with_state(Arc::<WonRound>::clone(&won));
                 let grant = if settings.fenced {
-                    let token = fencing::mint_token(nodes, settings, entry, ttl, valid_until, &tally.yes).await;
-                    token.map(|token| grant.with_fencing_token(token)).inspect_err(|_| round.lock().revoke())
+                    let chosen = fencing::choose_token(&tally.yes, held, valid_until);
+                    fencing::store_token(nodes, settings, &ballot, chosen.token, valid_until)
+                        .await
+                        .inspect(|()| tokens.add(claim, chosen, sent_at))
+                        .inspect_err(|_| round.lock().revoke())
+                        .map(|()| grant.with_fencing_token(chosen.token))
                 } else {
                     Ok(grant)
                 };
@@ -115,7 +127,7 @@ impl Algorithm {
 
     /// Renews each lock in a round of its own. Each node gets one batch of requests.
     pub(crate) async fn renew(&self, renewals: &[Renew<'_>]) -> Vec<Result<Renewal>> {
-        let Self { nodes, settings } = self;
+        let Self { nodes, settings, tokens } = self;
         let mut batch = Batch::default();
         let items: Vec<_> = renewals.iter().map(|renew| batch.add(settings, renew)).collect();
         let (batch, sent_at) = (Arc::new(batch), Moment::now());
@@ -127,6 +139,7 @@ impl Algorithm {
         let tallies = ask::ask_batch(batch.requests.iter().map(round).collect(), &mut sent.calls).await;
         let answers = items.into_iter().zip(renewals).map(|(item, renew)| {
             let item = item?;
+            tokens.renewed(renew, tallies[item].verdict, valid_until(&batch.requests[item].ttl, sent_at));
             let answer = self.renewed(&batch, item, &tallies[item], sent_at);
             answer.map_err(|error| error.with_key(&renew.grant.claim.key))
         });
@@ -199,6 +212,9 @@ impl Algorithm {
         vote: fn(Option<u64>) -> Option<u64>,
     ) -> Result<(Tally<u64>, Duration)> {
         let entry = self.settings.entry(claim, operation)?;
+        if self.settings.fenced {
+            self.tokens.remove(claim);
+        }
         let node_timeout = self.nodes.timeout_for(&self.settings.options, ttl);
         let calls = self.nodes.calls(|nodes, at| {
             let (entry, (won, grant)) = (Arc::clone(&entry), won.clone().unzip());

@@ -4,34 +4,42 @@
 use std::sync::Arc;
 
 use lock_core::{Effect, Error, ErrorKind, FencingToken, Moment, Result};
-use lock_redis::Ttl;
 
-use crate::entry::Entry;
 use crate::error::{explain, too_late};
+use crate::held_tokens::HeldToken;
 use crate::mint::{self, Reading};
+use crate::node::Ballot;
 use crate::nodes::Nodes;
 use crate::round::Verdict;
 use crate::settings::Settings;
 
-/// Makes a token from the `readings` of the first round, and stores it on a majority before that round's validity ends.
-pub(crate) async fn mint_token(
+/// Chooses the token of a lease from the `readings` of the first round. `held` is from an earlier grant of the claim.
+pub(crate) fn choose_token(readings: &[Reading], held: Option<HeldToken>, valid_until: Moment) -> HeldToken {
+    match held {
+        Some(held) if Moment::now() < held.valid_until && mint::is_current(held.token.value(), readings) => {
+            HeldToken { valid_until: valid_until.max(held.valid_until), ..held }
+        }
+        _ => HeldToken { token: FencingToken::new(mint::proposal(readings)), valid_until },
+    }
+}
+
+/// Stores a token on a majority, before the validity of the first round ends.
+pub(crate) async fn store_token(
     nodes: &Nodes,
     settings: &Settings,
-    entry: &Arc<Entry>,
-    ttl: &Ttl,
+    ballot: &Arc<Ballot>,
+    token: FencingToken,
     valid_until: Moment,
-    readings: &[Reading],
-) -> Result<FencingToken> {
-    let token = mint::proposal(readings);
+) -> Result<()> {
     let calls = nodes.calls(|nodes, at| {
-        let (entry, ttl) = (Arc::clone(entry), ttl.clone());
-        async move { nodes[at].mint(&entry, token, &ttl).await }
+        let ballot = Arc::clone(ballot);
+        async move { nodes[at].mint(&ballot, token.value()).await }
     });
-    let node_timeout = nodes.timeout_for(&settings.options, ttl.given);
+    let node_timeout = nodes.timeout_for(&settings.options, ballot.ttl.given);
     let tally = nodes.ask(node_timeout, Some(valid_until), calls).await;
     match tally.verdict {
-        Verdict::Won => Ok(FencingToken::new(token)),
-        Verdict::TooLate => Err(too_late(ttl.given, settings.name(), "acquire")),
+        Verdict::Won => Ok(()),
+        Verdict::TooLate => Err(too_late(ballot.ttl.given, settings.name(), "acquire")),
         Verdict::Failed => Err(explain(&tally, nodes, node_timeout, settings.name(), "acquire")),
         Verdict::Refused => {
             let message = "the lock was lost, or another claim stored an equal or greater fencing token, before this \

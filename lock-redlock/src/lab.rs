@@ -14,7 +14,7 @@ const ROUND: u64 = 1;
 
 /// Asks a node to vote for this claim, and returns whether it does.
 pub async fn vote(redlock: &Redlock, node: usize, claim: &Claim) -> Result<bool> {
-    let Algorithm { nodes, settings } = &redlock.algorithm;
+    let Algorithm { nodes, settings, .. } = &redlock.algorithm;
     let ttl = settings.ttl(claim.lease.ttl(), "acquire", &claim.key)?;
     let ballot = Ballot::new(&settings.entry(claim, "acquire")?, ROUND, &ttl);
     Ok(nodes[node].acquire(&ballot).await?.is_ok())
@@ -22,7 +22,7 @@ pub async fn vote(redlock: &Redlock, node: usize, claim: &Claim) -> Result<bool>
 
 /// Asks a node to renew its vote, and returns whether it does.
 pub async fn renew_vote(redlock: &Redlock, node: usize, claim: &Claim, ttl: Duration) -> Result<bool> {
-    let Algorithm { nodes, settings } = &redlock.algorithm;
+    let Algorithm { nodes, settings, .. } = &redlock.algorithm;
     let (entry, ttl) = (settings.entry(claim, "renew")?, settings.ttl(ttl, "renew", &claim.key)?);
     let grant = GrantId { round: ROUND, token: None };
     let votes = nodes[node].renew(&[VoteRenewal { entry, grant, ttl, last: false }]).await;
@@ -31,6 +31,6 @@ pub async fn renew_vote(redlock: &Redlock, node: usize, claim: &Claim, ttl: Dura
 
 /// Releases a node's vote, and returns whether there was one.
 pub async fn undo_vote(redlock: &Redlock, node: usize, claim: &Claim) -> Result<bool> {
-    let Algorithm { nodes, settings } = &redlock.algorithm;
+    let Algorithm { nodes, settings, .. } = &redlock.algorithm;
     Ok(nodes[node].release(&*settings.entry(claim, "acquire")?, None, "acquire").await?.is_some())
 }

@@ -8,6 +8,7 @@ mod entry;
 mod error;
 mod fencing;
 mod force;
+mod held_tokens;
 #[cfg(feature = "lab")]
 #[doc(hidden)]
 pub mod lab;

@@ -11,13 +11,13 @@ pub(crate) struct Reading {
     pub(crate) time: u64,
 }
 
-/// The token to store, from the readings of a majority: greater than every last token, and not below any of the clocks.
-/// If this claim has already stored a token and the reply was lost, the claim keeps that token, unless another claim
-/// has stored a greater one.
+/// A new token, from the readings of a majority: greater than every last token, and not below any of the clocks.
 pub(crate) fn proposal(readings: &[Reading]) -> u64 {
-    let newest = readings.iter().map(|reading| (reading.last, reading.is_own)).max().unwrap_or_default();
-    match newest {
-        (last, true) => last,
-        (last, false) => readings.iter().map(|reading| reading.time).fold(last + 1, u64::max),
-    }
+    readings.iter().map(|reading| reading.time.max(reading.last + 1)).fold(1, u64::max)
+}
+
+/// Whether a node still has the claim's vote with its `token`, and no node has a greater token.
+pub(crate) fn is_current(token: u64, readings: &[Reading]) -> bool {
+    readings.iter().any(|reading| reading.is_own && reading.last == token)
+        && readings.iter().all(|reading| reading.last <= token)
 }

@@ -52,7 +52,7 @@ enum Source {
 pub(crate) struct Ballot {
     entry: Arc<Entry>,
     round: String,
-    ttl: Ttl,
+    pub(crate) ttl: Ttl,
     /// The request for a vote without a fence.
     set: Option<SetIfAbsent>,
 }
@@ -256,10 +256,11 @@ impl Node {
         })
     }
 
-    /// Stores `token` for the claim. Returns `None` if the node refuses.
-    pub(crate) async fn mint(&self, entry: &Entry, token: u64, ttl: &Ttl) -> Result<Option<()>> {
+    /// Stores `token` for a ballot that has won. Returns `None` if the node refuses.
+    pub(crate) async fn mint(&self, ballot: &Ballot, token: u64) -> Result<Option<()>> {
+        let Ballot { entry, round, ttl, .. } = ballot;
         let (keys, token) = (entry.names.all(), token.to_string());
-        let call = Call { keys: &keys, args: &[&entry.claim, &token, &ttl.fence_millis] };
+        let call = Call { keys: &keys, args: &[&entry.claim, &token, &ttl.fence_millis, round] };
         let (connection, asked) = self.identified().await?;
         let answer = connection.run_script("acquire", &scripts::MINT, &call).await?;
         self.check_same(connection, &asked).await?;

@@ -194,7 +194,7 @@ impl Redlock {
 
     async fn connect_nodes(nodes: Vec<Node>, options: RedlockOptions) -> Result<Self> {
         let redlock = Self::from_nodes(nodes, options)?;
-        let Algorithm { nodes, settings } = &redlock.algorithm;
+        let Algorithm { nodes, settings, .. } = &redlock.algorithm;
         nodes.check(settings.options.connection.request_limit).await?;
         Ok(redlock)
     }
@@ -205,12 +205,12 @@ impl Redlock {
             return Err(invalid("the list of nodes is empty; give at least one node, preferably three or five"));
         }
         let nodes = Nodes::new(nodes, &options.prefix);
-        Ok(Self { algorithm: Algorithm { nodes, settings: Settings { options, fenced: false } } })
+        Ok(Self { algorithm: Algorithm::new(nodes, Settings { options, fenced: false }) })
     }
 
     /// Reads a lock on all nodes that answer.
     async fn views(&self, key: &LockKey, operation: &'static str) -> Result<Vec<Option<NodeView>>> {
-        let Algorithm { nodes, settings } = &self.algorithm;
+        let Algorithm { nodes, settings, .. } = &self.algorithm;
         let names = Arc::new(settings.names(key, operation)?);
         let calls = nodes.calls(|nodes, at| {
             let names = Arc::clone(&names);
@@ -229,7 +229,7 @@ impl Redlock {
 
     /// Reads the lock, and ends the grant that it has found.
     async fn force(&self, key: &LockKey, seen: Option<&Inspection>) -> Result<Release> {
-        let Algorithm { nodes, settings } = &self.algorithm;
+        let Algorithm { nodes, settings, .. } = &self.algorithm;
         let views = self.views(key, "force_release").await?;
         if let Some(seen) = seen
             && !self.merged(&views, key, "force_release")?.has_grant_of(seen)
@@ -266,7 +266,7 @@ impl Backend for Redlock {
     }
 
     fn guarantees(&self) -> Guarantees {
-        let Algorithm { nodes, settings } = &self.algorithm;
+        let Algorithm { nodes, settings, .. } = &self.algorithm;
         let promised = if settings.fenced { Self::FENCED_GUARANTEES } else { Self::GUARANTEES };
         Guarantees { wake_up: nodes.wake_up(), request_limit: settings.options.read_timeout(), ..promised }
     }
@@ -317,7 +317,7 @@ impl Backend for Redlock {
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<LockKey>> {
-        let Algorithm { nodes, settings } = &self.algorithm;
+        let Algorithm { nodes, settings, .. } = &self.algorithm;
         if settings.options.prefix.is_empty() {
             let message = "without a prefix, locks cannot be distinguished from other keys";
             let error = Error::new(ErrorKind::Unsupported, Effect::None, self.name(), "list", message);
@@ -345,7 +345,7 @@ impl Backend for Redlock {
     }
 
     async fn close(&self) -> Result<()> {
-        let Algorithm { nodes, settings } = &self.algorithm;
+        let Algorithm { nodes, settings, .. } = &self.algorithm;
         // Connections close with their last clone. Wait for one node timeout, so that the pending undo requests reach
         // the nodes that answer. The calls to slower nodes continue. If the program ends first, those votes expire with
         // their ttl.

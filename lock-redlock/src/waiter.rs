@@ -153,7 +153,7 @@ impl SubscribedWaiter<'_> {
 
     /// Pauses for a random time up to `longest`. Returns false if a random node then has a vote, or if `stop` fires.
     async fn may_be_free_after(&self, longest: Duration) -> bool {
-        let Waiter { algorithm: Algorithm { nodes, settings }, ttl, entry, stop, .. } = *self.waiter;
+        let Waiter { algorithm: Algorithm { nodes, settings, .. }, ttl, entry, stop, .. } = *self.waiter;
         let pause = longest.mul_f64(fastrand::f64()).min(settings.options.retry_delay());
         tokio::select! {
             biased;

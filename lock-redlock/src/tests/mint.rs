@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use fastrand::Rng;
 
-use crate::mint::{Reading, proposal};
+use crate::mint::{Reading, is_current, proposal};
 use crate::round::majority;
 
 const NODES: usize = 5;
@@ -218,10 +218,18 @@ fn without_the_condition_in_mint_the_later_holder_can_have_the_smaller_token() {
 }
 
 #[test]
-fn a_repeated_claim_keeps_its_token_unless_another_claim_has_stored_a_greater_one() {
+fn a_new_token_exceeds_all_stored_ones_including_that_of_the_claim() {
     let reading = |last, is_own| Reading { last, is_own, time: 1_000 };
     assert_eq!(proposal(&[reading(0, false), reading(0, false)]), 1_000);
     assert_eq!(proposal(&[reading(5_000, false), reading(0, false)]), 5_001);
-    assert_eq!(proposal(&[reading(5_000, true), reading(4_000, false)]), 5_000);
+    assert_eq!(proposal(&[reading(5_000, true), reading(4_000, false)]), 5_001);
     assert_eq!(proposal(&[reading(5_000, true), reading(6_000, false)]), 6_001);
+}
+
+#[test]
+fn a_token_is_current_until_its_votes_are_gone_or_a_greater_one_is_stored() {
+    let reading = |last, is_own| Reading { last, is_own, time: 1_000 };
+    assert!(is_current(5_000, &[reading(5_000, true), reading(4_000, false)]));
+    assert!(!is_current(5_000, &[reading(5_000, false), reading(4_000, true)]));
+    assert!(!is_current(5_000, &[reading(5_000, true), reading(6_000, false)]));
 }

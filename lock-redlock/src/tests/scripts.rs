@@ -84,7 +84,7 @@ async fn another_claim_is_refused_and_changes_nothing() {
     assert!(fixture.node.acquire(&ballot(&ours, 1, &fixture.ttl)).await.unwrap().is_ok());
     assert_eq!(fixture.value().unwrap(), format!("{}:1:host:1", ours.claim));
     assert!(fixture.node.acquire(&ballot(&theirs, 2, &fixture.ttl)).await.unwrap().is_err());
-    assert_eq!(fixture.node.mint(&theirs, 7, &fixture.ttl).await.unwrap(), None);
+    assert_eq!(fixture.node.mint(&ballot(&theirs, 2, &fixture.ttl), 7).await.unwrap(), None);
     assert_eq!(fixture.node.release(&theirs, None, "release").await.unwrap(), None);
     let answers = fixture
         .node
@@ -120,20 +120,34 @@ async fn tokens_never_decrease_and_no_two_claims_share_one() {
     let reading = fixture.node.acquire(&ballot(&first, 1, &fixture.ttl)).await.unwrap().unwrap();
     assert_eq!((reading.last, reading.is_own), (0, false));
     assert!((1_500_000_000_000_000..1 << 52).contains(&reading.time), "{reading:?}");
-    assert_eq!(fixture.node.mint(&first, base, &fixture.ttl).await.unwrap(), Some(()));
+    assert_eq!(fixture.node.mint(&ballot(&first, 1, &fixture.ttl), base).await.unwrap(), Some(()));
     assert_eq!(fixture.fence().unwrap(), format!("{base} {}", first.claim));
-    assert_eq!(fixture.node.mint(&first, base - 1, &fixture.ttl).await.unwrap(), None);
-    assert_eq!(fixture.node.mint(&first, base, &fixture.ttl).await.unwrap(), Some(()));
+    assert_eq!(fixture.node.mint(&ballot(&first, 1, &fixture.ttl), base - 1).await.unwrap(), None);
+    assert_eq!(fixture.node.mint(&ballot(&first, 1, &fixture.ttl), base).await.unwrap(), Some(()));
     let repeated = fixture.node.acquire(&ballot(&first, 2, &fixture.ttl)).await.unwrap().unwrap();
     assert_eq!((repeated.last, repeated.is_own), (base, true));
 
     fixture.node.release(&first, None, "release").await.unwrap();
-    assert_eq!(fixture.node.mint(&first, base + 1, &fixture.ttl).await.unwrap(), None);
+    assert_eq!(fixture.node.mint(&ballot(&first, 1, &fixture.ttl), base + 1).await.unwrap(), None);
     let reading = fixture.node.acquire(&ballot(&second, 3, &fixture.ttl)).await.unwrap().unwrap();
     assert_eq!((reading.last, reading.is_own), (base, false));
-    assert_eq!(fixture.node.mint(&second, base, &fixture.ttl).await.unwrap(), None);
-    assert_eq!(fixture.node.mint(&second, base + 1, &fixture.ttl).await.unwrap(), Some(()));
+    assert_eq!(fixture.node.mint(&ballot(&second, 3, &fixture.ttl), base).await.unwrap(), None);
+    assert_eq!(fixture.node.mint(&ballot(&second, 3, &fixture.ttl), base + 1).await.unwrap(), Some(()));
     assert_eq!(fixture.fence().unwrap(), format!("{} {}", base + 1, second.claim));
+}
+
+/// The token of a lost round is the greater one if only that round has read a clock that is ahead.
+#[tokio::test]
+async fn the_late_token_of_a_lost_round_does_not_end_a_grant() {
+    let Fixture { node, ttl, .. } = &Fixture::new();
+    let entry = entry(true);
+    let (lost, won) = (ballot(&entry, 9, ttl), ballot(&entry, 10, ttl));
+    node.acquire(&won).await.unwrap().unwrap();
+    node.mint(&won, 7).await.unwrap().unwrap();
+    node.mint(&lost, 8).await.unwrap();
+    let grant = GrantId { round: 10, token: Some(FencingToken::new(7)) };
+    let answers = node.renew(&[VoteRenewal { grant, ..vote_renewal(entry, 10, ttl.clone()) }]).await;
+    assert!(matches!(*answers, [Ok(Some(10))]), "{answers:?}");
 }
 
 #[tokio::test]
@@ -163,7 +177,7 @@ async fn the_fence_outlives_its_lock_by_a_day() {
     let fixture = Fixture::new();
     let entry = entry(true);
     fixture.node.acquire(&ballot(&entry, 1, &fixture.ttl)).await.unwrap().unwrap();
-    fixture.node.mint(&entry, 7, &fixture.ttl).await.unwrap();
+    fixture.node.mint(&ballot(&entry, 1, &fixture.ttl), 7).await.unwrap();
     let left: u64 = fixture.server.command(&["PTTL", FENCE]).unwrap();
     assert!((86_400_000..=92_400_000).contains(&left), "{left}");
 }

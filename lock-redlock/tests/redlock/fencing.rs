@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use lock_core::backend::Backend;
+use lock_core::backend::{Backend, Claim, Grant, Renew};
 use lock_core::{ErrorKind, Release};
+use lock_redlock::Redlock;
 use lock_testkit::fault::Request;
 use lock_testkit::support::{acquire, eventually, fixed_claim, soon};
 use lock_testkit::tier::quick_or_full;
@@ -12,6 +13,8 @@ use crate::fixture::{Fixture, NEVER, SHORT_TIMEOUT, millis};
 
 /// A token greater than every clock, so that only the stored tokens decide.
 const BASE: u64 = 1 << 52;
+
+const FENCE: &str = "hasp-redlock-fence:{hasp:a}";
 
 fn set_fences(fixture: &Fixture, name: &str) {
     for node in fixture.nodes.iter() {
@@ -24,7 +27,7 @@ fn set_fences(fixture: &Fixture, name: &str) {
 fn minting(name: &str) -> Request {
     let fence = format!("hasp-redlock-fence:{{hasp:{name}}}");
     Request::matching(move |arguments| {
-        arguments[0] == "EVALSHA" && arguments.len() == 8 && arguments[4] == fence.as_bytes()
+        arguments[0] == "EVALSHA" && arguments.len() == 9 && arguments[4] == fence.as_bytes()
     })
 }
 
@@ -43,7 +46,7 @@ async fn tokens_grow_if_a_minority_restarts_empty_between_two_grants() {
             last = token;
             eventually("every node has the token", async || {
                 fixture.nodes.iter().all(|node| {
-                    let fence: Option<String> = node.command(&["GET", "hasp-redlock-fence:{hasp:a}"]).unwrap();
+                    let fence: Option<String> = node.command(&["GET", FENCE]).unwrap();
                     fence.is_some_and(|fence| fence.starts_with(&token.to_string()))
                 })
             })
@@ -148,4 +151,101 @@ async fn a_grant_whose_token_cannot_be_stored_is_undone() {
     eventually("no vote is left", async || fixture.holding("a") == 0).await;
     soon(redlock.close()).await.unwrap();
     assert_eq!(fixture.holding("a"), 0);
+}
+
+/// Leaves only nodes 1 and 2 to vote, and empties node 2.
+fn leave_one_node_with_data(fixture: &Fixture) {
+    fixture.nodes[0].command::<()>(&["SET", "hasp:a", "another claim"]).unwrap();
+    fixture.nodes[2].command::<()>(&["FLUSHALL"]).unwrap();
+}
+
+/// `first_attempt` stores a token on node 1, which also keeps its vote. A rival then holds the lock on the other nodes.
+/// No node of the claim's next majority knows the rival's token, so only the clocks can make the token grow.
+async fn assert_new_token_after(first_attempt: impl AsyncFnOnce(&Fixture, &Redlock, &Claim)) {
+    let fixture = Fixture::new(3);
+    let (ours, theirs) = (fixture.fenced(NEVER).await, fixture.fenced(NEVER).await);
+    let claim = fixed_claim("a", NEVER);
+    first_attempt(&fixture, &ours, &claim).await;
+    soon(ours.close()).await.unwrap();
+    let id = format!("{:032x}", claim.id.bits());
+    assert!(fixture.nodes[1].command::<String>(&["GET", FENCE]).unwrap().ends_with(&id));
+    (0..3).for_each(|node| fixture.delete(node, "a"));
+    fixture.nodes[1].command::<()>(&["SET", "hasp:a", &format!("{id}:1")]).unwrap();
+
+    let rival = acquire(&theirs, &fixed_claim("a", NEVER)).await;
+    assert_eq!(theirs.release(&rival).await.unwrap(), Release::Released);
+    soon(theirs.close()).await.unwrap();
+    leave_one_node_with_data(&fixture);
+    let token = acquire(&ours, &claim).await.fencing_token;
+    assert!(token > rival.fencing_token, "{token:?} after {:?}", rival.fencing_token);
+}
+
+/// Acquires the lock on nodes 1 and 2, so that both have stored the token.
+async fn acquire_on_two_nodes(fixture: &Fixture, redlock: &Redlock, claim: &Claim) -> Grant {
+    leave_one_node_with_data(fixture);
+    acquire(redlock, claim).await
+}
+
+#[tokio::test]
+async fn a_claim_does_not_keep_the_token_of_a_failed_attempt() {
+    assert_new_token_after(async |fixture, redlock, claim| {
+        leave_one_node_with_data(fixture);
+        let held = fixture.proxies[2].when(minting("a")).hold_request();
+        let lose_a_vote = async move {
+            eventually("node 1 has the token", async || fixture.nodes[1].command(&["EXISTS", FENCE]).unwrap()).await;
+            fixture.delete(2, "a");
+            drop(held);
+        };
+        let (attempt, ()) = tokio::join!(soon(redlock.try_acquire(claim)), soon(lose_a_vote));
+        assert_eq!(attempt.unwrap_err().kind(), ErrorKind::Unavailable);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_claim_does_not_keep_its_token_after_a_release() {
+    assert_new_token_after(async |fixture, redlock, claim| {
+        let grant = acquire_on_two_nodes(fixture, redlock, claim).await;
+        assert_eq!(redlock.release(&grant).await.unwrap(), Release::Released);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_claim_does_not_keep_its_token_after_its_last_renewal() {
+    assert_new_token_after(async |fixture, redlock, claim| {
+        let grant = acquire_on_two_nodes(fixture, redlock, claim).await;
+        redlock.renew(&[Renew::last(&grant, NEVER)]).await.remove(0).unwrap();
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_claim_does_not_keep_its_token_after_a_loss() {
+    assert_new_token_after(async |fixture, redlock, claim| {
+        let grant = acquire_on_two_nodes(fixture, redlock, claim).await;
+        fixture.delete(2, "a");
+        let error = redlock.renew(&[Renew::new(&grant, NEVER)]).await.remove(0).unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Lost);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_claim_keeps_its_token_until_its_renewed_lease_ends() {
+    let fixture = Fixture::new(3);
+    let redlock = fixture.fenced(NEVER).await;
+    let claim = fixed_claim("a", NEVER);
+    let first = acquire_on_two_nodes(&fixture, &redlock, &claim).await;
+    redlock.renew(&[Renew::new(&first, NEVER * 3)]).await.remove(0).unwrap();
+    // Only the client's clock advances, so node 1 keeps its vote beyond the lease.
+    let token_after = async |time| {
+        soon(redlock.close()).await.unwrap();
+        tokio::time::pause();
+        tokio::time::advance(time).await;
+        tokio::time::resume();
+        acquire_on_two_nodes(&fixture, &redlock, &claim).await.fencing_token
+    };
+    assert_eq!(token_after(NEVER * 2).await, first.fencing_token);
+    assert!(token_after(NEVER * 2).await > first.fencing_token);
 }

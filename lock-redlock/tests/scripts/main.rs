@@ -64,7 +64,7 @@ impl Model {
     }
 
     fn mint(&self, data: &mut Data) -> String {
-        if self.vote(data).is_none() {
+        if self.vote(data).is_none_or(|round| round > self.round) {
             return if data.has_wrong_type() { "WRONGTYPE" } else { "0" }.into();
         }
         self.raise_fence(data);
@@ -152,7 +152,7 @@ fn requests_in_any_order_do_what_the_model_does() {
                 server.compare(data, &request.refusing(refused), |data| model.acquire(data, waiters));
             }
             4..7 => {
-                let request = Request::new(MINT, &[LOCK, FENCE], &[&claim, &token, &fence_ttl]);
+                let request = Request::new(MINT, &[LOCK, FENCE], &[&claim, &token, &fence_ttl, &round]);
                 server.compare(data, &request, |data| model.mint(data));
             }
             7..9 => {
@@ -217,7 +217,7 @@ fn no_two_claims_store_the_same_token() {
     let mut data = Data::new();
     data.set(LOCK, "a:1", 30);
     data.set(FENCE, "7 b", 90);
-    Server::start().compare(&mut data, &Request::new(MINT, &[LOCK, FENCE], &[&"a", &7, &90]), |_| "0".into());
+    Server::start().compare(&mut data, &Request::new(MINT, &[LOCK, FENCE], &[&"a", &7, &90, &1]), |_| "0".into());
 }
 
 #[test]

@@ -177,7 +177,7 @@ impl Client {
         match (open.purpose, &mut self.phase, verdict) {
             (Purpose::Acquire, Phase::Acquiring, Verdict::Won) if net.plan.is_fenced => {
                 let (won_at, ttl, token) = (open.sent_at, open.ttl, mint::proposal(&open.readings));
-                let request = Request::Mint { claim: self.claim, token };
+                let request = Request::Mint { claim: self.claim, round, token };
                 self.rounds.start(Purpose::Mint { won_by: round, won_at, token }, request, ttl, ttl, &self.host, net);
             }
             (Purpose::Acquire, Phase::Acquiring, Verdict::Won) => self.hold(round, 0, net),

@@ -45,6 +45,7 @@ pub(super) enum Request {
     },
     Mint {
         claim: u64,
+        round: u64,
         token: u64,
     },
     /// The token is zero without fencing.
@@ -109,7 +110,9 @@ impl Node {
             (Request::Release { round, .. }, Some(held)) if round.is_none_or(|round| held.round <= round) => {
                 self.entry = None;
             }
-            (Request::Mint { token, .. }, Some(_)) if self.fence.0 < token || self.fence == (token, claim) => {
+            (Request::Mint { round, token, .. }, Some(held))
+                if held.round <= round && (self.fence.0 < token || self.fence == (token, claim)) =>
+            {
                 self.fence = (token, claim);
             }
             (Request::Restore { round, ttl, token, .. }, _) => {
