@@ -185,3 +185,33 @@ impl Entry {
         self.ends_at.remaining().is_zero()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Arc, mpsc};
+
+    use lock_testkit::support::{TEST_LIMIT, block_until, fixed_claim};
+    use tokio::runtime::Handle;
+
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_grant_of_a_former_master_is_found_although_its_holder_blocks_a_worker() {
+        let (failovers, ttl) = (Failovers::default(), TEST_LIMIT * 10);
+        let grant = Grant::new(fixed_claim("a", ttl), Moment::now(), ttl);
+        block_until("the clock has advanced", || Moment::now() > grant.sent_at);
+        failovers.note(0..=0);
+        let (records, (report, found)) = (Arc::new(Records::new(failovers)), mpsc::channel());
+        let watched = Arc::clone(&records);
+        drop(tokio::spawn(async move { report.send(watched.until_some(Records::grants_in_doubt).await.len()) }));
+        let metrics = Handle::current().metrics();
+        block_until("the task waits and both workers are parked", || {
+            metrics.global_queue_depth() == 0 && (0..2).all(|worker| metrics.worker_park_unpark_count(worker) % 2 == 1)
+        });
+        let holder = tokio::spawn(async move {
+            records.add(grant, 0);
+            found.recv_timeout(TEST_LIMIT)
+        });
+        assert_eq!(holder.await.unwrap(), Ok(1));
+    }
+}
