@@ -1,7 +1,6 @@
 -- Votes for a claim: takes the lock on this node if the lock is free or already belongs to the claim.
--- Returns two items. For a vote: {1}, with fencing {1, last token, 1 if this claim minted it, seconds, microseconds};
--- and nil. For a refusal: {0, remaining ms of the holder (0: no ttl), number of clients that wait}, and the holder's
--- value.
+-- Returns two items. For a vote: {1}, with fencing {1, last token, seconds, microseconds}; and nil. For a refusal:
+-- {0, remaining ms of the holder (0: no ttl), number of clients that wait}, and the holder's value.
 
 local lock, fence = unpack(KEYS) -- The fence comes only with fencing.
 -- The label has a colon before it, or is empty. `count` is NUMSUB or SHARDNUMSUB, for the channel of the waiters.
@@ -27,7 +26,5 @@ end
 redis.call('SET', lock, claim .. ':' .. round .. label, 'PX', string.format('%.0f', ttl))
 
 if not fence then return {{1}, false} end
-local last, minter = string.match(stored, '^(%d+) (%x+)$')
--- A claim keeps its token only while it keeps its vote.
-local is_own = held and minter == claim
-return {{1, tonumber(last or '0'), is_own and 1 or 0, tonumber(time[1]), tonumber(time[2])}, false}
+local last = string.match(stored, '^(%d+) %x+$')
+return {{1, tonumber(last or '0'), tonumber(time[1]), tonumber(time[2])}, false}

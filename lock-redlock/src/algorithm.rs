@@ -34,7 +34,7 @@ use crate::ask::{self, SharedRound, Tally};
 use crate::batch::Batch;
 use crate::entry::Entry;
 use crate::error::{explain, too_late};
-use crate::held_tokens::HeldTokens;
+use crate::held_tokens::{HeldToken, HeldTokens};
 use crate::merge::{RefusalLog, Refusals};
 use crate::node::{Ballot, GrantId, VoteRenewal};
 use crate::nodes::Nodes;
@@ -68,9 +68,9 @@ impl Algorithm {
     /// Runs one round to acquire the lock.
     pub(crate) async fn acquire(&self, claim: &Claim, ttl: &Ttl, entry: &Arc<Entry>) -> Result<Outcome> {
         let Self { nodes, settings, tokens } = self;
+        let kept =
+            if settings.fenced { fencing::token_to_keep(nodes, settings, tokens, claim, entry).await } else { None };
         let number = nodes.next_round();
-        // If this round repeats an acquisition and fails, step 5 also undoes the earlier grant.
-        let held = settings.fenced.then(|| tokens.remove(claim)).flatten();
 
         // Step 1: read the clock.
         let sent_at = Moment::now();
@@ -95,12 +95,11 @@ impl Algorithm {
                 let won = WonRound::new(number, round.clone());
                 let grant = Grant::new(claim.clone(), sent_at, ttl.given).with_state(Arc::<WonRound>::clone(&won));
                 let grant = if settings.fenced {
-                    let chosen = fencing::choose_token(&tally.yes, held, valid_until);
-                    fencing::store_token(nodes, settings, &ballot, chosen.token, valid_until)
+                    fencing::mint_token(nodes, settings, &ballot, valid_until, &tally.yes, kept)
                         .await
-                        .inspect(|()| tokens.add(claim, chosen, sent_at))
+                        .inspect(|&token| tokens.add(claim, HeldToken { token, round: number, valid_until }, sent_at))
                         .inspect_err(|_| round.lock().revoke())
-                        .map(|()| grant.with_fencing_token(chosen.token))
+                        .map(|token| grant.with_fencing_token(token))
                 } else {
                     Ok(grant)
                 };
@@ -139,8 +138,10 @@ impl Algorithm {
         let tallies = ask::ask_batch(batch.requests.iter().map(round).collect(), &mut sent.calls).await;
         let answers = items.into_iter().zip(renewals).map(|(item, renew)| {
             let item = item?;
-            tokens.renewed(renew, tallies[item].verdict, valid_until(&batch.requests[item].ttl, sent_at));
             let answer = self.renewed(&batch, item, &tallies[item], sent_at);
+            if settings.fenced && answer.is_ok() {
+                tokens.renewed(renew, valid_until(&batch.requests[item].ttl, sent_at));
+            }
             answer.map_err(|error| error.with_key(&renew.grant.claim.key))
         });
         let answers = answers.collect();

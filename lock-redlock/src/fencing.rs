@@ -3,42 +3,54 @@
 
 use std::sync::Arc;
 
+use lock_core::backend::Claim;
 use lock_core::{Effect, Error, ErrorKind, FencingToken, Moment, Result};
 
+use crate::entry::Entry;
 use crate::error::{explain, too_late};
-use crate::held_tokens::HeldToken;
+use crate::held_tokens::HeldTokens;
 use crate::mint::{self, Reading};
 use crate::node::Ballot;
 use crate::nodes::Nodes;
 use crate::round::Verdict;
 use crate::settings::Settings;
 
-/// Chooses the token of a lease from the `readings` of the first round. `held` is from an earlier grant of the claim.
-pub(crate) fn choose_token(readings: &[Reading], held: Option<HeldToken>, valid_until: Moment) -> HeldToken {
-    match held {
-        Some(held) if Moment::now() < held.valid_until && mint::is_current(held.token.value(), readings) => {
-            HeldToken { valid_until: valid_until.max(held.valid_until), ..held }
-        }
-        _ => HeldToken { token: FencingToken::new(mint::proposal(readings)), valid_until },
-    }
+/// The token of the claim's earlier grant, if a majority still has the votes that won it. No other claim can have held
+/// the lock since. Without an earlier grant, this sends no request.
+pub(crate) async fn token_to_keep(
+    nodes: &Nodes,
+    settings: &Settings,
+    tokens: &HeldTokens,
+    claim: &Claim,
+    entry: &Arc<Entry>,
+) -> Option<FencingToken> {
+    let held = tokens.get(claim, Moment::now())?;
+    let calls = nodes.calls(|nodes, at| {
+        let entry = Arc::clone(entry);
+        async move { Ok(nodes[at].vote_of(&entry).await?.filter(|&round| round == held.round)) }
+    });
+    let tally = nodes.ask(nodes.timeout_for(&settings.options, claim.lease.ttl()), None, calls).await;
+    (tally.verdict == Verdict::Won).then_some(held.token)
 }
 
-/// Stores a token on a majority, before the validity of the first round ends.
-pub(crate) async fn store_token(
+/// Makes a token from the `readings` of the first round, and stores it on a majority before that round's validity ends.
+pub(crate) async fn mint_token(
     nodes: &Nodes,
     settings: &Settings,
     ballot: &Arc<Ballot>,
-    token: FencingToken,
     valid_until: Moment,
-) -> Result<()> {
+    readings: &[Reading],
+    kept: Option<FencingToken>,
+) -> Result<FencingToken> {
+    let token = mint::proposal(readings, kept.map(FencingToken::value));
     let calls = nodes.calls(|nodes, at| {
         let ballot = Arc::clone(ballot);
-        async move { nodes[at].mint(&ballot, token.value()).await }
+        async move { nodes[at].mint(&ballot, token).await }
     });
     let node_timeout = nodes.timeout_for(&settings.options, ballot.ttl.given);
     let tally = nodes.ask(node_timeout, Some(valid_until), calls).await;
     match tally.verdict {
-        Verdict::Won => Ok(()),
+        Verdict::Won => Ok(FencingToken::new(token)),
         Verdict::TooLate => Err(too_late(ballot.ttl.given, settings.name(), "acquire")),
         Verdict::Failed => Err(explain(&tally, nodes, node_timeout, settings.name(), "acquire")),
         Verdict::Refused => {

@@ -1,16 +1,14 @@
 //! The fencing tokens that a repeated acquisition may keep. No I/O and no clock.
 //!
-//! The nodes cannot decide this. One of them may still have the vote and the token of a failed attempt, while another
-//! claim has held the lock on the others. Only the client knows that a token was granted, and that its lease goes on.
+//! The nodes alone cannot decide this. They may still have the votes and the token of a failed attempt, although
+//! another claim has held the lock since. Only the client knows which round has led to a grant.
 
-use std::collections::hash_map::{Entry, HashMap};
+use std::collections::HashMap;
 use std::fmt;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use lock_core::backend::{Claim, ClaimId, Renew};
 use lock_core::{FencingToken, LockKey, Moment};
-
-use crate::round::Verdict;
 
 /// The tokens of the grants that this client holds.
 #[derive(Default)]
@@ -26,6 +24,8 @@ struct Table {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct HeldToken {
     pub(crate) token: FencingToken,
+    /// The round that has won the grant.
+    pub(crate) round: u64,
     pub(crate) valid_until: Moment,
 }
 
@@ -36,26 +36,26 @@ impl HeldTokens {
             table.held.retain(|_, held| now < held.valid_until);
             table.prune_at = 2 * table.held.len() + 64;
         }
-        table.held.insert(id_of(claim), held);
+        // A repeat does not shorten the votes.
+        let entry = table.held.entry(id_of(claim)).or_insert(held);
+        *entry = HeldToken { valid_until: held.valid_until.max(entry.valid_until), ..held };
     }
 
-    /// Records the verdict of a renewal, and the end of the lease that it has asked for.
-    pub(crate) fn renewed(&self, renew: &Renew<'_>, verdict: Verdict, valid_until: Moment) {
-        let Some(token) = renew.grant.fencing_token else { return };
-        if let Entry::Occupied(mut held) = self.table().held.entry(id_of(&renew.grant.claim))
-            && held.get().token == token
-        {
-            // A last renewal may have shortened the lease, even if it has failed.
-            if renew.last || verdict == Verdict::Refused {
-                held.remove();
-            } else if verdict == Verdict::Won {
-                held.get_mut().valid_until = valid_until.max(held.get().valid_until);
-            }
+    pub(crate) fn get(&self, claim: &Claim, now: Moment) -> Option<HeldToken> {
+        self.table().held.get(&id_of(claim)).copied().filter(|held| now < held.valid_until)
+    }
+
+    /// Records a successful renewal. After the last one no release follows, so the token is removed.
+    pub(crate) fn renewed(&self, renew: &Renew<'_>, valid_until: Moment) {
+        if renew.last {
+            self.remove(&renew.grant.claim);
+        } else if let Some(held) = self.table().held.get_mut(&id_of(&renew.grant.claim)) {
+            held.valid_until = held.valid_until.max(valid_until);
         }
     }
 
-    pub(crate) fn remove(&self, claim: &Claim) -> Option<HeldToken> {
-        self.table().held.remove(&id_of(claim))
+    pub(crate) fn remove(&self, claim: &Claim) {
+        self.table().held.remove(&id_of(claim));
     }
 
     fn table(&self) -> MutexGuard<'_, Table> {
@@ -85,11 +85,11 @@ mod tests {
     #[test]
     fn tokens_of_ended_leases_do_not_pile_up() {
         let (tokens, now, ttl) = (HeldTokens::default(), Moment::now(), Duration::from_secs(60));
-        let until = |valid_until| HeldToken { token: FencingToken::new(7), valid_until };
+        let until = |valid_until| HeldToken { token: FencingToken::new(7), round: 1, valid_until };
         let holder = fixed_claim("a", ttl);
         tokens.add(&holder, until(now.saturating_add(ttl)), now);
         (0..1_000).for_each(|_| tokens.add(&fixed_claim("b", ttl), until(now), now));
         assert!(tokens.table().held.len() < 100);
-        assert!(tokens.remove(&holder).is_some());
+        assert!(tokens.get(&holder, now).is_some());
     }
 }

@@ -1,5 +1,5 @@
--- Stores a fencing token, if the lock still belongs to this claim and no other claim has stored an equal or greater
--- token. Returns 1 if the token is stored, 0 if not.
+-- Stores a fencing token, if the lock still belongs to this claim, no later round has voted, and no other claim has
+-- stored an equal or greater token. Returns 1 if the token is stored, 0 if not.
 
 local lock, fence = unpack(KEYS)
 local claim, token, fence_ttl, round = unpack(ARGV)

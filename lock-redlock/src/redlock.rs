@@ -173,13 +173,14 @@ impl Redlock {
     /// token of the majority plus one, or the greatest clock of the majority in microseconds, whichever is greater. The
     /// second round stores it on every node where the lock still belongs to this claim and no other claim has stored an
     /// equal or greater token. This round needs a majority as well, and the validity is checked again. If either fails,
-    /// the lock is released.
+    /// the lock is released. A retry makes a new token. A claim that is repeated after its grant keeps its token if a
+    /// majority still has the votes that won the grant.
     ///
     /// A token is greater than the token of the previous grant if at least one of two conditions holds:
     ///
     /// - a node that is in both majorities has kept its data;
-    /// - the time between minting the two tokens is longer than the largest difference between the nodes' clocks, and
-    ///   no clock steps back.
+    /// - the time from the previous grant to the start of the successful attempt is longer than the largest difference
+    ///   between the nodes' clocks, and no clock steps back.
     ///
     /// If neither holds, a token may be smaller than the previous one. To avoid this case, keep a node that has lost
     /// its data out of service for longer than the largest difference between the clocks.

@@ -45,9 +45,9 @@ pub(crate) fn parse_vote(numbers: &[u64], held: Option<&[u8]>) -> Option<Vote> {
             Some(Err(Refusal { holder: NodeView::new(held, remaining, None), waiters }))
         }
         ([1], None) => Some(Ok(Reading::default())),
-        (&[1, last, is_own, seconds, micros], None) => {
+        (&[1, last, seconds, micros], None) => {
             let time = seconds.checked_mul(1_000_000)?.checked_add(micros)?;
-            Some(Ok(Reading { last, is_own: is_own == 1, time }))
+            Some(Ok(Reading { last, time }))
         }
         _ => None,
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use fastrand::Rng;
 
-use crate::mint::{Reading, is_current, proposal};
+use crate::mint::{Reading, proposal};
 use crate::round::majority;
 
 const NODES: usize = 5;
@@ -26,7 +26,7 @@ impl Node {
             return None;
         }
         self.holder = Some(claim);
-        Some(Reading { last: self.last, is_own: self.minter == Some(claim), time: now + self.ahead })
+        Some(Reading { last: self.last, time: now + self.ahead })
     }
 
     fn mint(&mut self, claim: u32, token: u64) -> bool {
@@ -86,7 +86,7 @@ fn run(seed: u64, lost: usize, skew: u64, gap: u64) -> Run {
         // The worst case: no request reaches more than a majority.
         let voters = some(&mut rng, majority(NODES));
         let readings: Vec<_> = voters.iter().map(|&at| nodes[at].acquire(claim, now).unwrap()).collect();
-        let token = proposal(&readings);
+        let token = proposal(&readings, None);
         assert!(voters.iter().all(|&at| nodes[at].mint(claim, token)), "without other claims, minting succeeds");
         if let Some((last, minted_on)) = &before {
             let kept = minted_on.intersection(&voters).any(|at| !forgot.contains(at));
@@ -160,7 +160,7 @@ fn overlap(rng: &mut Rng, nodes: &mut [Node; NODES], check: bool) -> Option<(u64
                 {
                     readings[claim].push(reading);
                     if readings[claim].len() == majority(NODES) {
-                        tokens[claim] = proposal(&readings[claim]);
+                        tokens[claim] = proposal(&readings[claim], None);
                         steps.extend((0..NODES).map(|node| Step::Mint(claim, node)));
                     }
                 }
@@ -218,18 +218,10 @@ fn without_the_condition_in_mint_the_later_holder_can_have_the_smaller_token() {
 }
 
 #[test]
-fn a_new_token_exceeds_all_stored_ones_including_that_of_the_claim() {
-    let reading = |last, is_own| Reading { last, is_own, time: 1_000 };
-    assert_eq!(proposal(&[reading(0, false), reading(0, false)]), 1_000);
-    assert_eq!(proposal(&[reading(5_000, false), reading(0, false)]), 5_001);
-    assert_eq!(proposal(&[reading(5_000, true), reading(4_000, false)]), 5_001);
-    assert_eq!(proposal(&[reading(5_000, true), reading(6_000, false)]), 6_001);
-}
-
-#[test]
-fn a_token_is_current_until_its_votes_are_gone_or_a_greater_one_is_stored() {
-    let reading = |last, is_own| Reading { last, is_own, time: 1_000 };
-    assert!(is_current(5_000, &[reading(5_000, true), reading(4_000, false)]));
-    assert!(!is_current(5_000, &[reading(5_000, false), reading(4_000, true)]));
-    assert!(!is_current(5_000, &[reading(5_000, true), reading(6_000, false)]));
+fn a_repeated_claim_keeps_its_token_unless_another_claim_has_stored_a_greater_one() {
+    let reading = |last| Reading { last, time: 1_000 };
+    assert_eq!(proposal(&[reading(0), reading(0)], None), 1_000);
+    assert_eq!(proposal(&[reading(5_000), reading(0)], None), 5_001);
+    assert_eq!(proposal(&[reading(5_000), reading(4_000)], Some(5_000)), 5_000);
+    assert_eq!(proposal(&[reading(5_000), reading(6_000)], Some(5_000)), 6_001);
 }

@@ -82,9 +82,9 @@ proptest! {
     }
 
     #[test]
-    fn the_reply_to_a_ballot_is_read_back(last in number(), is_own: bool, time in number(), held: Vec<u8>) {
-        let vote = parse_vote(&[1, last, is_own.into(), time / 1_000_000, time % 1_000_000], None);
-        prop_assert_eq!(vote.unwrap().unwrap(), Reading { last, is_own, time });
+    fn the_reply_to_a_ballot_is_read_back(last in number(), time in number(), held: Vec<u8>) {
+        let vote = parse_vote(&[1, last, time / 1_000_000, time % 1_000_000], None);
+        prop_assert_eq!(vote.unwrap().unwrap(), Reading { last, time });
         let refusal = parse_vote(&[0, time, last], Some(&held)).unwrap().unwrap_err();
         prop_assert_eq!((refusal.waiters, &*refusal.holder.value), (last, &*String::from_utf8_lossy(&held)));
         prop_assert_eq!(refusal.holder.remaining, (time > 0).then(|| Duration::from_millis(time)));
@@ -96,7 +96,7 @@ proptest! {
     ) {
         let numbers = [&[first][..], &rest].concat();
         if let Some(Ok(_)) = parse_vote(&numbers, held.as_deref().map(str::as_bytes)) {
-            prop_assert!(first == 1 && matches!(rest.len(), 0 | 4) && held.is_none());
+            prop_assert!(first == 1 && matches!(rest.len(), 0 | 3) && held.is_none());
         }
     }
 }

@@ -118,19 +118,19 @@ async fn tokens_never_decrease_and_no_two_claims_share_one() {
     // Greater than any clock, so that only the fence decides.
     let base = 1 << 52;
     let reading = fixture.node.acquire(&ballot(&first, 1, &fixture.ttl)).await.unwrap().unwrap();
-    assert_eq!((reading.last, reading.is_own), (0, false));
+    assert_eq!(reading.last, 0);
     assert!((1_500_000_000_000_000..1 << 52).contains(&reading.time), "{reading:?}");
     assert_eq!(fixture.node.mint(&ballot(&first, 1, &fixture.ttl), base).await.unwrap(), Some(()));
     assert_eq!(fixture.fence().unwrap(), format!("{base} {}", first.claim));
     assert_eq!(fixture.node.mint(&ballot(&first, 1, &fixture.ttl), base - 1).await.unwrap(), None);
     assert_eq!(fixture.node.mint(&ballot(&first, 1, &fixture.ttl), base).await.unwrap(), Some(()));
     let repeated = fixture.node.acquire(&ballot(&first, 2, &fixture.ttl)).await.unwrap().unwrap();
-    assert_eq!((repeated.last, repeated.is_own), (base, true));
+    assert_eq!(repeated.last, base);
 
     fixture.node.release(&first, None, "release").await.unwrap();
     assert_eq!(fixture.node.mint(&ballot(&first, 1, &fixture.ttl), base + 1).await.unwrap(), None);
     let reading = fixture.node.acquire(&ballot(&second, 3, &fixture.ttl)).await.unwrap().unwrap();
-    assert_eq!((reading.last, reading.is_own), (base, false));
+    assert_eq!(reading.last, base);
     assert_eq!(fixture.node.mint(&ballot(&second, 3, &fixture.ttl), base).await.unwrap(), None);
     assert_eq!(fixture.node.mint(&ballot(&second, 3, &fixture.ttl), base + 1).await.unwrap(), Some(()));
     assert_eq!(fixture.fence().unwrap(), format!("{} {}", base + 1, second.claim));

@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use lock_core::backend::{Backend, Claim, Grant, Renew};
-use lock_core::{ErrorKind, Release};
-use lock_redlock::Redlock;
+use lock_core::backend::{Backend, Renew};
+use lock_core::{ErrorKind, FencingToken, Release};
 use lock_testkit::fault::Request;
 use lock_testkit::support::{acquire, eventually, fixed_claim, soon};
 use lock_testkit::tier::quick_or_full;
@@ -153,99 +152,95 @@ async fn a_grant_whose_token_cannot_be_stored_is_undone() {
     assert_eq!(fixture.holding("a"), 0);
 }
 
-/// Leaves only nodes 1 and 2 to vote, and empties node 2.
-fn leave_one_node_with_data(fixture: &Fixture) {
+/// Leaves only nodes 1 and 2 to vote, so that a grant needs both.
+fn occupy_node_0(fixture: &Fixture) {
     fixture.nodes[0].command::<()>(&["SET", "hasp:a", "another claim"]).unwrap();
+}
+
+/// Lets a rival hold the lock on nodes 0 and 2, and then empties node 2. A majority of nodes 1 and 2 does not know the
+/// rival's token, so only the clocks can make the next one greater.
+async fn forgotten_token_of_a_rival(fixture: &Fixture) -> Option<FencingToken> {
+    let redlock = fixture.fenced(NEVER).await;
+    fixture.delete(0, "a");
+    let grant = acquire(&redlock, &fixed_claim("a", NEVER)).await;
+    soon(redlock.close()).await.unwrap();
+    occupy_node_0(fixture);
     fixture.nodes[2].command::<()>(&["FLUSHALL"]).unwrap();
-}
-
-/// `first_attempt` stores a token on node 1, which also keeps its vote. A rival then holds the lock on the other nodes.
-/// No node of the claim's next majority knows the rival's token, so only the clocks can make the token grow.
-async fn assert_new_token_after(first_attempt: impl AsyncFnOnce(&Fixture, &Redlock, &Claim)) {
-    let fixture = Fixture::new(3);
-    let (ours, theirs) = (fixture.fenced(NEVER).await, fixture.fenced(NEVER).await);
-    let claim = fixed_claim("a", NEVER);
-    first_attempt(&fixture, &ours, &claim).await;
-    soon(ours.close()).await.unwrap();
-    let id = format!("{:032x}", claim.id.bits());
-    assert!(fixture.nodes[1].command::<String>(&["GET", FENCE]).unwrap().ends_with(&id));
-    (0..3).for_each(|node| fixture.delete(node, "a"));
-    fixture.nodes[1].command::<()>(&["SET", "hasp:a", &format!("{id}:1")]).unwrap();
-
-    let rival = acquire(&theirs, &fixed_claim("a", NEVER)).await;
-    assert_eq!(theirs.release(&rival).await.unwrap(), Release::Released);
-    soon(theirs.close()).await.unwrap();
-    leave_one_node_with_data(&fixture);
-    let token = acquire(&ours, &claim).await.fencing_token;
-    assert!(token > rival.fencing_token, "{token:?} after {:?}", rival.fencing_token);
-}
-
-/// Acquires the lock on nodes 1 and 2, so that both have stored the token.
-async fn acquire_on_two_nodes(fixture: &Fixture, redlock: &Redlock, claim: &Claim) -> Grant {
-    leave_one_node_with_data(fixture);
-    acquire(redlock, claim).await
+    grant.fencing_token
 }
 
 #[tokio::test]
 async fn a_claim_does_not_keep_the_token_of_a_failed_attempt() {
-    assert_new_token_after(async |fixture, redlock, claim| {
-        leave_one_node_with_data(fixture);
-        let held = fixture.proxies[2].when(minting("a")).hold_request();
-        let lose_a_vote = async move {
-            eventually("node 1 has the token", async || fixture.nodes[1].command(&["EXISTS", FENCE]).unwrap()).await;
-            fixture.delete(2, "a");
-            drop(held);
-        };
-        let (attempt, ()) = tokio::join!(soon(redlock.try_acquire(claim)), soon(lose_a_vote));
-        assert_eq!(attempt.unwrap_err().kind(), ErrorKind::Unavailable);
-    })
-    .await;
-}
-
-#[tokio::test]
-async fn a_claim_does_not_keep_its_token_after_a_release() {
-    assert_new_token_after(async |fixture, redlock, claim| {
-        let grant = acquire_on_two_nodes(fixture, redlock, claim).await;
-        assert_eq!(redlock.release(&grant).await.unwrap(), Release::Released);
-    })
-    .await;
-}
-
-#[tokio::test]
-async fn a_claim_does_not_keep_its_token_after_its_last_renewal() {
-    assert_new_token_after(async |fixture, redlock, claim| {
-        let grant = acquire_on_two_nodes(fixture, redlock, claim).await;
-        redlock.renew(&[Renew::last(&grant, NEVER)]).await.remove(0).unwrap();
-    })
-    .await;
-}
-
-#[tokio::test]
-async fn a_claim_does_not_keep_its_token_after_a_loss() {
-    assert_new_token_after(async |fixture, redlock, claim| {
-        let grant = acquire_on_two_nodes(fixture, redlock, claim).await;
+    let fixture = Fixture::new(3);
+    let (redlock, claim) = (fixture.fenced(NEVER).await, fixed_claim("a", NEVER));
+    occupy_node_0(&fixture);
+    let held = fixture.proxies[2].when(minting("a")).hold_request();
+    let lose_a_vote = async {
+        eventually("node 1 has the token", async || fixture.nodes[1].command(&["EXISTS", FENCE]).unwrap()).await;
+        let vote = fixture.value(1, "a").unwrap();
         fixture.delete(2, "a");
-        let error = redlock.renew(&[Renew::new(&grant, NEVER)]).await.remove(0).unwrap_err();
-        assert_eq!(error.kind(), ErrorKind::Lost);
-    })
-    .await;
+        held.release();
+        vote
+    };
+    let (attempt, vote) = tokio::join!(soon(redlock.try_acquire(&claim)), lose_a_vote);
+    assert_eq!(attempt.unwrap_err().kind(), ErrorKind::Unavailable);
+    soon(redlock.close()).await.unwrap();
+    // This is the state if the request to undo the vote is lost.
+    fixture.nodes[1].command::<()>(&["SET", "hasp:a", &vote]).unwrap();
+
+    let theirs = forgotten_token_of_a_rival(&fixture).await;
+    let ours = acquire(&redlock, &claim).await.fencing_token;
+    assert!(ours > theirs, "{ours:?} after {theirs:?}");
+}
+
+#[tokio::test]
+async fn a_claim_does_not_keep_its_token_if_a_forced_release_has_missed_a_node() {
+    let fixture = Fixture::new(3);
+    let (redlock, claim) = (fixture.fenced(NEVER).await, fixed_claim("a", NEVER));
+    occupy_node_0(&fixture);
+    acquire(&redlock, &claim).await;
+    soon(redlock.close()).await.unwrap();
+    fixture.delete(2, "a");
+
+    let theirs = forgotten_token_of_a_rival(&fixture).await;
+    // The late vote of a lost round proves nothing.
+    fixture.nodes[2].command::<()>(&["SET", "hasp:a", &format!("{:032x}:1", claim.id.bits())]).unwrap();
+    let ours = acquire(&redlock, &claim).await.fencing_token;
+    assert!(ours > theirs, "{ours:?} after {theirs:?}");
+}
+
+#[tokio::test]
+async fn a_claim_keeps_its_token_after_a_repeat_that_has_changed_nothing() {
+    let fixture = Fixture::new(3);
+    let (redlock, claim) = (fixture.fenced(NEVER).await, fixed_claim("a", NEVER));
+    let first = acquire(&redlock, &claim).await;
+    let limit_memory = async |limit| {
+        soon(redlock.close()).await.unwrap();
+        fixture.nodes.iter().for_each(|node| node.command::<()>(&["CONFIG", "SET", "maxmemory", limit]).unwrap());
+    };
+    limit_memory("1").await;
+    redlock.try_acquire(&claim).await.unwrap_err();
+    limit_memory("0").await;
+    assert_eq!(acquire(&redlock, &claim).await.fencing_token, first.fencing_token);
+    assert_eq!(redlock.release(&first).await.unwrap(), Release::Released);
 }
 
 #[tokio::test]
 async fn a_claim_keeps_its_token_until_its_renewed_lease_ends() {
     let fixture = Fixture::new(3);
-    let redlock = fixture.fenced(NEVER).await;
-    let claim = fixed_claim("a", NEVER);
-    let first = acquire_on_two_nodes(&fixture, &redlock, &claim).await;
-    redlock.renew(&[Renew::new(&first, NEVER * 3)]).await.remove(0).unwrap();
-    // Only the client's clock advances, so node 1 keeps its vote beyond the lease.
+    let (redlock, claim) = (fixture.fenced(NEVER).await, fixed_claim("a", NEVER));
+    let first = acquire(&redlock, &claim).await;
+    redlock.renew(&[Renew::new(&first, NEVER * 5)]).await.remove(0).unwrap();
+    // Only the client's clock advances, so the votes outlast the lease.
     let token_after = async |time| {
         soon(redlock.close()).await.unwrap();
         tokio::time::pause();
         tokio::time::advance(time).await;
         tokio::time::resume();
-        acquire_on_two_nodes(&fixture, &redlock, &claim).await.fencing_token
+        acquire(&redlock, &claim).await.fencing_token
     };
-    assert_eq!(token_after(NEVER * 2).await, first.fencing_token);
+    for _ in 0..2 {
+        assert_eq!(token_after(NEVER * 2).await, first.fencing_token);
+    }
     assert!(token_after(NEVER * 2).await > first.fencing_token);
 }

@@ -54,13 +54,12 @@ impl Model {
         if let Some(holder) = data.text(LOCK).filter(|_| self.vote(data).is_none_or(|round| round > self.round)) {
             return format!("0 {} {waiters} {holder}", data.ttl(LOCK).max(0));
         }
-        let had_vote = data.has(LOCK);
         self.store_vote(data, self.round, self.ttl.max(data.ttl(LOCK)));
         if !self.is_fenced {
             return "1 nil".into();
         }
-        let ((last, minter), seconds, micros) = (fence(data), data.micros / 1_000_000, data.micros % 1_000_000);
-        format!("1 {last} {} {seconds} {micros} nil", u8::from(had_vote && minter == self.claim))
+        let (last, seconds, micros) = (fence(data).0, data.micros / 1_000_000, data.micros % 1_000_000);
+        format!("1 {last} {seconds} {micros} nil")
     }
 
     fn mint(&self, data: &mut Data) -> String {

@@ -176,7 +176,7 @@ impl Client {
         let is_current = open.claim == self.claim;
         match (open.purpose, &mut self.phase, verdict) {
             (Purpose::Acquire, Phase::Acquiring, Verdict::Won) if net.plan.is_fenced => {
-                let (won_at, ttl, token) = (open.sent_at, open.ttl, mint::proposal(&open.readings));
+                let (won_at, ttl, token) = (open.sent_at, open.ttl, mint::proposal(&open.readings, None));
                 let request = Request::Mint { claim: self.claim, round, token };
                 self.rounds.start(Purpose::Mint { won_by: round, won_at, token }, request, ttl, ttl, &self.host, net);
             }

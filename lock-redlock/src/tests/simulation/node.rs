@@ -94,7 +94,6 @@ impl Node {
         if self.entry.is_some_and(|held| held.claim != claim) {
             return None;
         }
-        let had_vote = self.entry.is_some();
         match (request, self.entry) {
             (Request::Acquire { round, ttl, .. }, held) if held.is_none_or(|held| held.round <= round) => {
                 let until = held.map_or(Nanos::MIN, |held| held.until).max(now + nanos(ttl));
@@ -124,9 +123,9 @@ impl Node {
             (Request::Inspect { .. }, Some(_)) => {}
             _ => return None,
         }
-        let (last, minter) = self.fence;
+        let (last, _minter) = self.fence;
         let time = ((EPOCH + now) / 1_000).unsigned_abs();
-        let reading = Reading { last, is_own: had_vote && last > 0 && minter == claim, time };
+        let reading = Reading { last, time };
         Some(Answer { round: self.entry.map_or(0, |entry| entry.round), reading })
     }
 
