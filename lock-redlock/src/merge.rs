@@ -57,13 +57,16 @@ pub(crate) fn inspection(seen: &[Option<NodeView>], nodes: usize) -> Option<Insp
     };
     // The lock is held for as long as a majority of the nodes holds it. A key without a ttl sorts as the longest.
     votes.sort_by_key(|vote| std::cmp::Reverse((vote.remaining.is_none(), vote.remaining)));
-    let minted = votes.iter().filter_map(|vote| vote.fence.as_ref());
+    // A minority may have a greater token from a failed attempt of the holder, so the most frequent one counts.
+    let fences = votes.iter().filter_map(|vote| vote.fence.as_ref());
+    let tokens: Vec<u64> = fences.filter(|(_, claim)| claim == holder).map(|&(token, _)| token).collect();
+    let frequency = |token: u64| tokens.iter().filter(|&&other| other == token).count();
     let mut inspection = Inspection::default();
     inspection.held = true;
     inspection.holder = Some(holder.to_owned());
     inspection.label = parse(&votes[0].value).and_then(|(_, label)| label).map(ToOwned::to_owned);
     inspection.fencing_token =
-        minted.filter(|(_, claim)| claim == holder).map(|(token, _)| FencingToken::new(*token)).max();
+        tokens.iter().copied().max_by_key(|&token| (frequency(token), token)).map(FencingToken::new);
     inspection.remaining = votes[majority(nodes) - 1].remaining;
     Some(inspection)
 }
@@ -100,6 +103,12 @@ mod tests {
         assert_eq!((found.holder.as_deref(), found.label.as_deref()), (Some(A), Some("host")));
         assert_eq!(found.remaining, Some(Duration::from_millis(70)));
         assert_eq!(found.fencing_token, Some(FencingToken::new(7)));
+    }
+
+    #[test]
+    fn the_token_of_a_failed_attempt_is_outvoted() {
+        let seen = [7, 9, 7].map(|token| vote(A, 2, 90, Some((token, A))));
+        assert_eq!(inspection(&seen, 3).unwrap().fencing_token, Some(FencingToken::new(7)));
     }
 
     #[test]
