@@ -323,7 +323,8 @@ impl Lock {
     /// dropped. If `body` has returned but the release finds the lock already lost, the process competes again instead.
     ///
     /// The candidate does not compete while [blocking work](LockGuard::spawn_blocking) of an earlier term of its
-    /// [`Locks`](crate::Locks) still runs. If that takes more than 10 s, a warning is logged.
+    /// [`Locks`](crate::Locks) still runs. If that takes more than 10 s, a warning is logged. It does not wait for
+    /// work that still has its own permit or shared lock.
     ///
     /// To stop a candidate, drop this future or call [`Locks::shutdown`](crate::Locks::shutdown). The lock is released
     /// when `body` has stopped.
