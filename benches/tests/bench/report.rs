@@ -278,6 +278,40 @@ fn a_report_with_many_drivers_fits_every_screen() {
     assert_eq!(check(&mut browser, "structure"), json!([]));
 }
 
+/// In a real run, the speed of the machine decides where a text stands. So this time line has each text at every place.
+#[test]
+fn the_texts_of_a_time_line_have_room_wherever_they_stand() {
+    let long = ["the network holds the server's message"; 3].join(", and ");
+    let key = "executes DEL hasp:{S10-mutant-redis-token-watch-1}:fence:runs";
+    let faults = ["continues (SIGCONT)", "executes REPLICAOF NO ONE", key, &long];
+    let (ms, entry) = (|place| place * 10_000, "another client's entry");
+    let fault = |place, text| json!({"at_ms": ms(place), "lane": 0, "kind": "fault", "text": text});
+    let bar = |place| json!({"lane": place, "from_ms": ms(place), "to_ms": ms(100), "kind": "belief", "text": entry});
+    let mut run = COMPARISON.clone();
+    run["faults"].as_array_mut().unwrap().truncate(1);
+    // The time line of a surprise is always visible.
+    run["faults"][0]["observed"] = json!("unsafe");
+    run["faults"][0]["as_documented"] = json!(false);
+    run["faults"][0]["recording"] = json!({
+        "lanes": vec![json!({"name": "store", "kind": "store"}); 100],
+        "events": (0..=100).flat_map(|place| faults.map(|text| fault(place, text))).collect::<Vec<_>>(),
+        "spans": (0..100).map(bar).collect::<Vec<_>>(),
+    });
+    let (page, mut browser) = (Page::of(&run), Browser::start());
+    browser.open(&page.url);
+    // The narrowest window of each layout that shows these texts, and the least number of bars that have theirs.
+    for (width, bars) in [(1081, 80), (721, 70)] {
+        browser.resize(width, "light");
+        assert_eq!(check(&mut browser, "crampedTexts"), json!([]), "{width} pixels");
+        let mut shown = |selector| {
+            let texts = format!("[...document.querySelectorAll('{selector}')].filter((text) => text.getBBox().width)");
+            browser.evaluate(&format!("{texts}.map((text) => text.textContent).join(' ')")).to_string()
+        };
+        assert_eq!(shown("text.fault").matches(&long).count(), 101, "{width} pixels");
+        assert!(shown("text.belief").matches(entry).count() >= bars, "{width} pixels");
+    }
+}
+
 #[test]
 fn a_cell_opens_its_time_line_by_keyboard() {
     /// Chromium ignores further changes of the address if there are more than 200 in 30 seconds.

@@ -7,22 +7,48 @@ use super::dots::percent;
 use super::scale::{anchor, on_a_phone};
 use super::time_axis::TimeAxis;
 use crate::report::number::quantity;
+use crate::report::overview::wrap;
 
 /// Heights in pixels, from the top of a lane to the middle of its bars, of a lane, and of a fault's label.
 pub(super) const MIDDLE: usize = 13;
 pub(super) const LANE: usize = 30;
 const LABEL: usize = 16;
-/// The width of a letter in percent, on a wide screen.
-const LETTER: f64 = 0.7;
+/// The usual width of a letter in pixels, on a bar and in the bold label of a fault. They suit a wide font.
+const LETTER: f64 = 6.5;
+const BOLD_LETTER: f64 = 8.5;
+/// The distances in pixels from the start of a bar to its text, and from the line of a fault to its label.
+const INDENT: f64 = 12.0;
+const GAP: f64 = 4.0;
+/// These follow from the layouts of `style.css`, less a scroll bar.
+const IN_THE_REPORT: Widths = Widths { narrow: 580.0, wide: 940.0 };
 /// The room for a label of the axis in percent, on a phone.
 const TICK_ROOM: f64 = 24.0;
 
+/// The least widths of a chart in pixels. A chart shrinks with the window, but its texts keep their size.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Widths {
+    /// While it shows the texts of bars and faults.
+    pub(super) narrow: f64,
+    /// While it also shows the texts of the class `wide`.
+    pub(super) wide: f64,
+}
+
+/// The text of a fault, above the lanes.
+struct Label {
+    lines: Vec<String>,
+    /// The place of the fault, in percent.
+    x: f64,
+    first_row: usize,
+    /// Whether it stands to the left of the fault.
+    is_left: bool,
+}
+
 pub(super) fn lanes(recording: &Recording) -> Markup {
     let axis = TimeAxis::new(recording);
-    let faults: Vec<_> = recording.events.iter().filter(|event| event.kind == EventKind::Fault).collect();
-    let texts: Vec<_> = faults.iter().map(|event| label(recording, event)).collect();
-    let (labels, rows) = label_places(&axis, &faults, &texts);
-    let ticks = axis.ticks();
+    let (labels, rows) = labels(recording, &axis);
+    let mut ticks = axis.ticks();
+    // At the very end, a label would leave the chart or run into its neighbour.
+    ticks.retain(|tick| axis.percent(*tick) < 96.0);
     let places: Vec<_> = ticks.iter().map(|tick| axis.percent(*tick)).collect();
     let top = LABEL * rows + 4;
     let bottom = top + LANE * recording.lanes.len();
@@ -30,15 +56,17 @@ pub(super) fn lanes(recording: &Recording) -> Markup {
         div.lanes {
             ul style={ "padding-top:" (top) "px" } { @for lane in &recording.lanes { li { (lane.name) } } }
             svg aria-hidden="true" height=(bottom + 20) {
-                (bars(recording, &axis, top, LETTER))
-                @for (text, (x, row, is_right)) in texts.iter().zip(&labels) {
-                    line.fault x1=(percent(*x)) x2=(percent(*x)) y1=(LABEL * row + 4) y2=(bottom) {}
-                    @let beside = if *is_right { -4 } else { 4 };
-                    text.fault.end[*is_right] x=(percent(*x)) dx=(beside) y=(LABEL * row + 14) { (text) }
+                (bars(recording, &axis, top, IN_THE_REPORT))
+                @for Label { lines, x, first_row, is_left } in labels {
+                    line.fault x1=(percent(x)) x2=(percent(x)) y1=(LABEL * first_row + 4) y2=(bottom) {}
+                    @let beside = if is_left { -GAP } else { GAP };
+                    @for (row, line) in (first_row..).zip(lines) {
+                        text.fault.end[is_left] x=(percent(x)) dx=(beside) y=(LABEL * row + 14) { (line) }
+                    }
                 }
                 (marks(recording, &axis, top))
                 @for ((tick, place), stays) in ticks.iter().zip(&places).zip(on_a_phone(&places, TICK_ROOM)) {
-                    @let sticks_out = anchor(*place).is_none() && place + TICK_ROOM / 2.0 > 100.0;
+                    @let sticks_out = place + TICK_ROOM / 2.0 > 100.0;
                     @let needs_width = !stays || sticks_out;
                     text.tick.wide[needs_width] text-anchor=[anchor(*place)] x=(percent(*place)) y=(bottom + 15) {
                         (tick) @if *tick > 0.0 { " ms" }
@@ -49,9 +77,8 @@ pub(super) fn lanes(recording: &Recording) -> Markup {
     }
 }
 
-/// What lasted for a while, in the lane of each participant. `top` is the upper edge of the first lane, and `letter` the
-/// width of a letter in percent.
-pub(super) fn bars(recording: &Recording, axis: &TimeAxis, top: usize, letter: f64) -> Markup {
+/// What lasted for a while, in the lane of each participant. `top` is the upper edge of the first lane.
+pub(super) fn bars(recording: &Recording, axis: &TimeAxis, top: usize, widths: Widths) -> Markup {
     let height = LANE * recording.lanes.len();
     html! {
         @for (left, width) in axis.folds() {
@@ -60,7 +87,7 @@ pub(super) fn bars(recording: &Recording, axis: &TimeAxis, top: usize, letter: f
         @for lane in 1..=recording.lanes.len() {
             line.grid x2="100%" y1=(top + lane * LANE) y2=(top + lane * LANE) {}
         }
-        @for span in &recording.spans { (bar(axis, span, top, letter)) }
+        @for span in &recording.spans { (bar(axis, span, top, widths)) }
     }
 }
 
@@ -76,34 +103,45 @@ pub(super) fn marks(recording: &Recording, axis: &TimeAxis, top: usize) -> Marku
 }
 
 /// The text of a fault, with the name of the participant that it hits.
-fn label(recording: &Recording, event: &Event) -> String {
+fn fault_text(recording: &Recording, event: &Event) -> String {
     let Some(lane) = event.lane.and_then(|lane| recording.lanes.get(lane)) else { return event.text.clone() };
     // Some texts have a subject of their own, such as "the network" or "its clock".
     let has_subject = ["the ", "its "].iter().any(|article| event.text.starts_with(article));
     format!("{}{} {}", lane.name, if has_subject { ":" } else { "" }, event.text)
 }
 
-/// The place of each fault's label: its x in percent, its row, and whether it stands to the left of its line. Also
-/// returns the number of rows.
-fn label_places(axis: &TimeAxis, faults: &[&Event], texts: &[String]) -> (Vec<(f64, usize, bool)>, usize) {
-    let mut taken: Vec<f64> = Vec::new();
-    let mut places = Vec::new();
-    for (event, text) in faults.iter().zip(texts) {
-        let x = axis.percent(event.at_ms);
-        let length = LETTER * text.chars().count() as f64 + 1.0;
-        let is_right = x + length > 100.0;
-        let (from, to) = if is_right { (x - length, x) } else { (x, x + length) };
-        let row = taken.iter().position(|end| *end <= from).unwrap_or(taken.len());
-        if row == taken.len() {
-            taken.push(0.0);
-        }
-        taken[row] = to;
-        places.push((x, row, is_right));
+/// The labels of the faults, placed so that they fit the narrowest chart. Also returns the number of rows.
+fn labels(recording: &Recording, axis: &TimeAxis) -> (Vec<Label>, usize) {
+    let width = IN_THE_REPORT.narrow;
+    let length = |text: &String| GAP + BOLD_LETTER * text.chars().count() as f64;
+    // Where the last label of each row ends.
+    let mut ends: Vec<f64> = Vec::new();
+    let mut labels = Vec::new();
+    for fault in recording.events.iter().filter(|event| event.kind == EventKind::Fault) {
+        let (text, x) = (fault_text(recording, fault), axis.percent(fault.at_ms));
+        let at = width * x / 100.0;
+        let is_left = x > 50.0 && at + length(&text) > width;
+        let room = if is_left { at } else { width - at };
+        let lines = lines(&text, ((room - GAP) / BOLD_LETTER) as usize);
+        let longest = lines.iter().map(length).fold(0.0, f64::max);
+        let from = if is_left { at - longest } else { at };
+        let is_free = |first: &usize| ends[*first..].iter().take(lines.len()).all(|end| *end <= from);
+        let first_row = (0..ends.len()).find(is_free).unwrap_or(ends.len());
+        let rows = first_row..first_row + lines.len();
+        ends.resize(ends.len().max(rows.end), 0.0);
+        ends[rows].fill(from + longest);
+        labels.push(Label { lines, x, first_row, is_left });
     }
-    (places, taken.len())
+    (labels, ends.len())
 }
 
-fn bar(axis: &TimeAxis, span: &Span, top: usize, letter: f64) -> Markup {
+/// Breaks a text into lines of at most so many letters. A longer word, such as a key, is broken too.
+fn lines(text: &str, letters: usize) -> Vec<String> {
+    let words: Vec<Vec<char>> = text.split(' ').map(|word| word.chars().collect()).collect();
+    wrap(words.iter().flat_map(|word| word.chunks(letters).map(String::from_iter)), " ", letters)
+}
+
+fn bar(axis: &TimeAxis, span: &Span, top: usize, widths: Widths) -> Markup {
     let (class, y, height) = match span.kind {
         SpanKind::Lease => ("lease", 6, 14),
         SpanKind::Overdue => ("overdue", 6, 14),
@@ -118,11 +156,14 @@ fn bar(axis: &TimeAxis, span: &Span, top: usize, letter: f64) -> Markup {
         _ => span.text.clone(),
     };
     let left = axis.percent(span.from_ms);
-    let has_room = axis.percent(span.to_ms) - left > letter * text.chars().count() as f64 + 1.2;
+    let share = (axis.percent(span.to_ms) - left) / 100.0;
+    let fits = |chart: f64| share * chart > INDENT + LETTER * text.chars().count() as f64;
     let y = top + LANE * span.lane + y;
     html! {
         rect.(class) x=(percent(left)) width=(width(axis, span)) y=(y) height=(height) {}
-        @if has_room && !text.is_empty() && height > 10 { text.(class) x=(percent(left)) dx="12" y=(y + 11) { (text) } }
+        @if fits(widths.wide) && !text.is_empty() && height > 10 {
+            text.(class).wide[!fits(widths.narrow)] x=(percent(left)) dx=(INDENT) y=(y + 11) { (text) }
+        }
     }
 }
 

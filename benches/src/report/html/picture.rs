@@ -6,7 +6,7 @@ use lock_lab::recording::{Event, EventKind, Lane, LaneKind, Recording, Span, Spa
 use maud::{Markup, PreEscaped, html};
 
 use super::dots::percent;
-use super::lanes::{LANE, MIDDLE, bars, marks};
+use super::lanes::{LANE, MIDDLE, Widths, bars, marks};
 use super::time_axis::TimeAxis;
 
 const STYLE: [&str; 3] = [include_str!("colours.css"), include_str!("lanes.css"), include_str!("picture.css")];
@@ -55,9 +55,6 @@ pub(crate) fn picture(title: &str, store: &str, recording: &Recording) -> String
 
 /// The lanes, and above them the numbers of the steps. A line leads from each number to its step.
 fn chart(recording: &Recording, width: usize) -> Markup {
-    /// The usual width of a letter in pixels.
-    const LETTER: f64 = 6.5;
-
     let axis = TimeAxis::new(recording);
     let bottom = TOP + LANE * recording.lanes.len();
     let steps = || recording.events.iter().map(|step| (step, percent(axis.percent(step.at_ms))));
@@ -65,7 +62,7 @@ fn chart(recording: &Recording, width: usize) -> Markup {
         @for (step, x) in steps() {
             line.step.damage[is_damage(step)] x1=(x) x2=(x) y1=(EDGE) y2=(bottom) {}
         }
-        (bars(recording, &axis, TOP, 100.0 * LETTER / width as f64))
+        (bars(recording, &axis, TOP, Widths { narrow: width as f64, wide: width as f64 }))
         (marks(recording, &axis, TOP))
         @for (at, (step, x)) in steps().enumerate() {
             // A bar shows its steps.

@@ -12,6 +12,20 @@ const checks = {
       .concat(document.documentElement.scrollWidth > width ? ['the page can be scrolled sideways'] : []);
   },
 
+  // Texts of a time line that leave their bar or their chart, or run into another text.
+  crampedTexts() {
+    const box = (element) => element.getBoundingClientRect();
+    const leaves = (inner, outer) => inner.left < outer.left - 1 || inner.right > outer.right + 1;
+    const meet = (one, other) => one !== other && one.y === other.y && one.left < other.right && other.left < one.right;
+    const found = [...document.querySelectorAll('.lanes svg')].flatMap((chart) => {
+      const texts = [...chart.querySelectorAll('text:not(.harm)')].filter((text) => box(text).width);
+      const boxes = texts.map(box);
+      const room = (text) => box(text.matches('.fault, .tick') ? chart : text.previousElementSibling);
+      return texts.filter((text, at) => leaves(boxes[at], room(text)) || boxes.some((other) => meet(boxes[at], other)));
+    });
+    return [...new Set(found.map((text) => text.textContent))];
+  },
+
   // Texts whose contrast is below 4.5 (WCAG AA).
   lowContrast() {
     const rgb = (colour) => colour.match(/[\d.]+/g).map(Number);
