@@ -15,8 +15,8 @@ use crate::nodes::Nodes;
 use crate::round::Verdict;
 use crate::settings::Settings;
 
-/// The token of the claim's earlier grant, if a majority still has the votes that won it. No other claim can have held
-/// the lock since. Without an earlier grant, this sends no request.
+/// The token of the claim's earlier grant, if a majority still has the votes that won it. Without an earlier grant,
+/// this sends no request.
 pub(crate) async fn token_to_keep(
     nodes: &Nodes,
     settings: &Settings,

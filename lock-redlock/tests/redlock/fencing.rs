@@ -1,6 +1,7 @@
 //! Fencing tokens with nodes that restart, fail or lose their data.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use lock_core::backend::{Backend, Renew};
 use lock_core::{ErrorKind, FencingToken, Release};
@@ -8,7 +9,7 @@ use lock_testkit::fault::Request;
 use lock_testkit::support::{acquire, eventually, fixed_claim, soon};
 use lock_testkit::tier::quick_or_full;
 
-use crate::fixture::{Fixture, NEVER, SHORT_TIMEOUT, millis};
+use crate::fixture::{Fixture, NEVER, SHORT_TIMEOUT, about, millis};
 
 /// A token greater than every clock, so that only the stored tokens decide.
 const BASE: u64 = 1 << 52;
@@ -225,22 +226,44 @@ async fn a_claim_keeps_its_token_after_a_repeat_that_has_changed_nothing() {
     assert_eq!(redlock.release(&first).await.unwrap(), Release::Released);
 }
 
+/// Advances only the client's clock, so that votes outlast their lease.
+async fn advance(time: Duration) {
+    tokio::time::pause();
+    tokio::time::advance(time).await;
+    tokio::time::resume();
+}
+
 #[tokio::test]
 async fn a_claim_keeps_its_token_until_its_renewed_lease_ends() {
     let fixture = Fixture::new(3);
     let (redlock, claim) = (fixture.fenced(NEVER).await, fixed_claim("a", NEVER));
     let first = acquire(&redlock, &claim).await;
     redlock.renew(&[Renew::new(&first, NEVER * 5)]).await.remove(0).unwrap();
-    // Only the client's clock advances, so the votes outlast the lease.
     let token_after = async |time| {
         soon(redlock.close()).await.unwrap();
-        tokio::time::pause();
-        tokio::time::advance(time).await;
-        tokio::time::resume();
+        advance(time).await;
         acquire(&redlock, &claim).await.fencing_token
     };
     for _ in 0..2 {
         assert_eq!(token_after(NEVER * 2).await, first.fencing_token);
     }
     assert!(token_after(NEVER * 2).await > first.fencing_token);
+}
+
+#[tokio::test]
+async fn a_claim_does_not_keep_its_token_if_its_lease_ends_during_the_repeat() {
+    let fixture = Fixture::new(3);
+    let (redlock, claim) = (fixture.fenced(NEVER).await, fixed_claim("a", NEVER));
+    occupy_node_0(&fixture);
+    let first = acquire(&redlock, &claim).await;
+    soon(redlock.close()).await.unwrap();
+    advance(NEVER / 2).await;
+    let confirmation = fixture.proxies[2].when(about("a")).hold_reply();
+    let end_the_lease = async {
+        soon(confirmation.seen()).await;
+        advance(NEVER / 2).await;
+        confirmation.release();
+    };
+    let (repeat, ()) = tokio::join!(redlock.try_acquire(&claim), end_the_lease);
+    assert!(repeat.unwrap().unwrap().fencing_token > first.fencing_token);
 }
