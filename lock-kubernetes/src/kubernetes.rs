@@ -336,12 +336,12 @@ impl Backend for Kubernetes {
     }
 
     async fn release(&self, grant: &Grant) -> Result<Release> {
-        /// The server does not report who watches a Lease. So a busy client always steps back, as if this many waited.
+        /// The server does not report who watches a Lease. So a busy client steps back as if this many waited.
         const WAITERS: u64 = 5;
         /// A waiter reads the Lease before it writes it.
         const REQUESTS: u8 = 2;
 
-        grant.report_waiters(WAITERS, REQUESTS);
+        grant.assume_waiters(WAITERS, REQUESTS);
         self.call("release", &grant.claim.key, async {
             let seen = Held::of(grant)?.seen().clone();
             self.end(seen).await

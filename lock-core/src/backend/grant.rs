@@ -31,6 +31,7 @@ pub struct Grant {
 pub(crate) struct Waiters {
     pub(crate) count: u16,
     pub(crate) requests: u8,
+    pub(crate) are_assumed: bool,
 }
 
 impl Grant {
@@ -68,8 +69,18 @@ impl Grant {
     /// seconds: it lets `count` turns pass, unless the lock stays free. So a distant waiter does not starve. If the
     /// count is an estimate, err on the high side. Only the first count above zero has an effect.
     pub fn report_waiters(&self, count: u64, requests: u8) {
+        self.set_waiters(count, requests, false);
+    }
+
+    /// Like [`report_waiters`](Self::report_waiters), for a store that cannot tell whether any client waits. While no
+    /// other client takes the lock, the holder steps back less and less often, down to once in nine seconds.
+    pub fn assume_waiters(&self, count: u64, requests: u8) {
+        self.set_waiters(count, requests, true);
+    }
+
+    fn set_waiters(&self, count: u64, requests: u8, are_assumed: bool) {
         if count > 0 {
-            self.waiters.get_or_init(|| Waiters { count: count.try_into().unwrap_or(u16::MAX), requests });
+            self.waiters.get_or_init(|| Waiters { count: count.try_into().unwrap_or(u16::MAX), requests, are_assumed });
         }
     }
 }

@@ -92,7 +92,7 @@ impl Stop {
     /// its own. [`wait::notified`](super::wait::notified) does that by itself.
     #[must_use]
     pub fn steps_back_for(&self) -> Option<u64> {
-        self.notes().step_back.as_ref().map(|step_back| step_back.turns)
+        self.notes().step_back.as_ref().map(|step_back| step_back.turns.into())
     }
 
     pub(crate) fn notes(&self) -> MutexGuard<'_, Notes> {

@@ -82,8 +82,8 @@ pub trait WakeSource: Send + Sync {
     /// Returns until when the connection for the messages [counts as alive](Signal::prove), or `None` without a proof.
     fn proven_until(&self) -> Option<Moment>;
 
-    /// Returns a number that grows by one with each release of the lock that is announced. A waiter that [steps
-    /// back](Stop::steps_back_for) uses it to count the turns of other clients. By default it never grows.
+    /// Returns a number that grows by one with each release of the lock that is announced. If a waiter times
+    /// out, its error then says that the lock has changed hands. By default the number never grows.
     fn releases(&self) -> u64 {
         0
     }

@@ -157,8 +157,9 @@ impl<'a> Acquisition<'a> {
             self.driver.supervisor().ensure_keeper_at(since);
             let error = match self.wait_once(call_timeouts).await {
                 Ok(grant) => {
-                    let wanted_at =
-                        contest.as_ref().map_or(arrived_at, |contest| contest.wanted_at(arrived_at, &self.stop));
+                    let wanted_at = contest.as_ref().map_or(arrived_at, |contest| {
+                        self.driver.fairness.note_grant(&self.claim.key, contest, arrived_at, &self.stop)
+                    });
                     match self.accept_grant(grant, Some(wanted_at)) {
                         Ok(held) => return Ok(held),
                         Err(error) => error,
@@ -201,18 +202,15 @@ impl<'a> Acquisition<'a> {
     fn enter_contest(&self, now: Moment, timeouts: Timeouts) -> Option<Box<Contest>> {
         let Self { driver, claim, stop, .. } = self;
         let contest = driver.fairness.enter(&claim.key, now).filter(|_| claim.mode.is_exclusive())?;
-        let gives_up_at = timeouts.own.map_or(Moment::NEVER, |(end, _)| end);
         let is_re_entry =
             || driver.queue.holders(&claim.key, 1).iter().any(|held| held.grant.claim.owner == claim.owner);
-        if let Some(step_back) = contest.step_back(&driver.backend, &claim.key, self.owner.is_some(), gives_up_at)
+        if let Some((step_back, allowance)) = contest.step_back(&driver.backend, &claim.key, self.owner.is_some())
             && !is_re_entry()
         {
-            // The store has just answered our release. So a timeout while we leave the lock to other clients means
-            // contention, not an outage.
-            if now < step_back.released_at.saturating_add(step_back.gap) {
-                stop.report_waiting();
-            }
-            stop.notes().step_back = Some(Box::new(step_back));
+            timeouts.gives_up_at().inspect(|end| allowance.leave_time_before(*end));
+            self.entry().note_step_back(allowance);
+            let has_time = Moment::now() < *step_back.ends_at.borrow();
+            stop.notes().step_back = has_time.then(|| Box::new(step_back));
         }
         Some(Box::new(contest))
     }

@@ -6,6 +6,7 @@
 //!    lets as many turns pass as there were waiters.
 //! 3. So the near clients leave the race one after another, until only the most distant one is left.
 //! 4. A waiter may have stopped. So a client that has stepped back takes a lock that stays free for a *gap*.
+//! 5. If waiters are only [assumed](Grant::assume_waiters), each step back that nobody uses earns a longer *rest*.
 //!
 //! Step 3 works only if all clients begin a period together. They use the store's clock if the fencing token shows it,
 //! and otherwise their wall clocks. A wrong clock costs only fairness, because no lease depends on this file.
@@ -14,6 +15,8 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
+
+use tokio::sync::watch;
 
 use crate::backend::wait::StepBack;
 use crate::backend::{Backend, Fencing, Grant, Stop, Waiters, WakeUp};
@@ -37,6 +40,9 @@ const BUSY_AFTER: Duration = Duration::from_millis(200);
 /// How long waiters still count when releases no longer see them. On PostgreSQL, a woken waiter leaves the queue for a
 /// round trip.
 const WAITERS_REMEMBERED: Duration = Duration::from_millis(200);
+
+/// The longest time without a step back, before the rest of that period.
+const LONGEST_REST: Duration = PERIOD.saturating_mul(4);
 
 /// What one `Locks` knows about the locks that it has recently released to waiters.
 #[derive(Debug, Default)]
@@ -63,7 +69,29 @@ pub(super) struct Contest {
     period_began_at: Moment,
     /// How long the request for the last grant has taken.
     round_trip: Duration,
+    /// When the last rest began, and its length.
+    rest: Option<(Moment, Duration)>,
     should_step_back: bool,
+}
+
+/// The time that a step back may take. No task should give up on a lock that stays free, so it is at most half of the
+/// time that is left to the caller, and to each task behind it in the local queue.
+#[derive(Debug)]
+pub(super) struct Allowance {
+    ends_at: watch::Sender<Moment>,
+    round_trip: Duration,
+}
+
+impl Allowance {
+    pub(super) fn leave_time_before(&self, gives_up_at: Moment) {
+        /// The requests that must fit into the other half.
+        const REQUESTS: u32 = 4;
+
+        let half = gives_up_at.remaining() / 2;
+        let is_short = half < self.round_trip.saturating_mul(REQUESTS).saturating_add(SLACK);
+        let end = Moment::now().saturating_add(if is_short { Duration::ZERO } else { half });
+        self.ends_at.send_if_modified(|ends_at| std::mem::replace(ends_at, end.min(*ends_at)) > end);
+    }
 }
 
 impl Fairness {
@@ -89,6 +117,8 @@ impl Fairness {
         let known = last.map(|last| last.period_began_at).filter(|at| reading < at.saturating_add(PERIOD * 3 / 4));
         let period_began_at = known.unwrap_or(reading);
         let is_due = wanted_at < period_began_at || now < period_began_at.saturating_add(SKEW);
+        let rest = last.and_then(|last| last.rest);
+        let is_resting = rest.is_some_and(|(since, length)| now < since.saturating_add(length));
         let contest = Contest {
             waiters,
             waiters_seen_at,
@@ -96,7 +126,8 @@ impl Fairness {
             released_at: now,
             period_began_at,
             round_trip: granted_at.saturating_duration_since(grant.sent_at),
-            should_step_back: is_due && busy_since.saturating_add(BUSY_AFTER) <= now,
+            rest,
+            should_step_back: is_due && !is_resting && busy_since.saturating_add(BUSY_AFTER) <= now,
         };
         state.contests.insert(grant.claim.key.clone(), contest);
         self.has_contests.store(true, Ordering::Relaxed);
@@ -110,6 +141,20 @@ impl Fairness {
         let mut state = self.state(now);
         let contest = state.contests.get_mut(key).filter(|contest| contest.is_recent(now))?;
         Some(Contest { should_step_back: std::mem::take(&mut contest.should_step_back), ..*contest })
+    }
+
+    /// Records the grant of an acquisition that has entered `contest` at `arrived_at`. Returns since when this client
+    /// has wanted the lock without a break. Only a pause of a whole gap is a break.
+    pub(super) fn note_grant(&self, key: &LockKey, contest: &Contest, arrived_at: Moment, stop: &Stop) -> Moment {
+        let unwanted_at = stop.notes().unwanted_at;
+        if contest.waiters.are_assumed
+            && let Some(Contest { rest, .. }) = self.state(Moment::now()).contests.get_mut(key)
+        {
+            let longer = rest.map_or(PERIOD / 2, |(_, length)| LONGEST_REST.min(length * 2));
+            *rest = if stop.is_waiting() { None } else { unwanted_at.map(|at| (at, longer)).or(*rest) };
+        }
+        let is_without_break = stop.is_waiting() || arrived_at < contest.released_at.saturating_add(contest.gap());
+        unwanted_at.unwrap_or(if is_without_break { contest.released_at } else { arrived_at })
     }
 
     fn state(&self, now: Moment) -> MutexGuard<'_, State> {
@@ -130,43 +175,28 @@ impl Fairness {
 }
 
 impl Contest {
-    /// Returns how an acquisition steps back, if it does. It uses at most half of the time until the caller
-    /// `gives_up_at`, so that the caller still gets a lock that nobody else takes.
+    /// Returns how an acquisition steps back, if it does.
     pub(super) fn step_back(
         &self,
         backend: &Arc<dyn Backend>,
         key: &LockKey,
         may_re_enter: bool,
-        gives_up_at: Moment,
-    ) -> Option<StepBack> {
-        /// The requests that must fit into the other half.
-        const REQUESTS: u32 = 4;
-
-        let mut longest = gives_up_at.remaining() / 2;
-        if !self.should_step_back || longest < self.round_trip.saturating_mul(REQUESTS).saturating_add(SLACK) {
-            return None;
-        }
-        let has_messages = backend.guarantees().wake_up == WakeUp::Push;
-        if !has_messages {
-            // Without messages the client polls, which costs many requests, and no release counts it as a waiter.
-            longest = longest.min(PERIOD / 2);
-        }
-        Some(StepBack {
+    ) -> Option<(StepBack, Allowance)> {
+        let has_messages = self.should_step_back.then(|| backend.guarantees().wake_up == WakeUp::Push)?;
+        // Without messages the client polls, which costs many requests, and no release counts it as a waiter.
+        let ends_at = if has_messages { Moment::NEVER } else { Moment::now().saturating_add(PERIOD / 2) };
+        let allowance = Allowance { ends_at: watch::Sender::new(ends_at), round_trip: self.round_trip };
+        let step_back = StepBack {
             backend: Arc::clone(backend),
             key: key.clone(),
             may_re_enter,
             has_messages,
-            turns: self.waiters.count.into(),
+            turns: self.waiters.count,
             gap: self.gap(),
             released_at: self.released_at,
-            ends_at: Moment::now().saturating_add(longest),
-        })
-    }
-
-    /// Returns since when this client has wanted the lock without a break. Only a pause of a whole gap is a break.
-    pub(super) fn wanted_at(&self, arrived_at: Moment, stop: &Stop) -> Moment {
-        let is_without_break = stop.is_waiting() || arrived_at < self.released_at.saturating_add(self.gap());
-        stop.notes().unwanted_at.unwrap_or(if is_without_break { self.released_at } else { arrived_at })
+            ends_at: allowance.ends_at.clone(),
+        };
+        Some((step_back, allowance))
     }
 
     fn gap(&self) -> Duration {
@@ -174,7 +204,8 @@ impl Contest {
     }
 
     fn is_recent(&self, now: Moment) -> bool {
-        now < self.released_at.saturating_add(PERIOD)
+        // A rest must outlast turns that are longer than a period.
+        now < self.released_at.saturating_add(if self.rest.is_some() { LONGEST_REST } else { PERIOD })
     }
 }
 

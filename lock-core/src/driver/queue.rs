@@ -15,6 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use self::key_queue::{Contender, KeyQueue, WaiterState};
 pub(super) use self::key_queue::{Delay, Outage};
 use super::HeldLease;
+use super::fairness::Allowance;
 use crate::backend::Stop;
 use crate::{Error, LockKey, Mode, Moment};
 
@@ -27,13 +28,18 @@ pub(crate) struct LocalQueue {
 
 impl LocalQueue {
     /// Returns an entry with a turn, or a waiter.
-    pub(super) fn join(self: &Arc<Self>, key: &LockKey, mode: Mode) -> Result<QueueEntry, Waiter> {
+    pub(super) fn join(
+        self: &Arc<Self>,
+        key: &LockKey,
+        mode: Mode,
+        gives_up_at: Option<Moment>,
+    ) -> Result<QueueEntry, Waiter> {
         let mut by_key = self.by_key();
         let queue = by_key.entry(key.clone()).or_default();
         if queue.is_open(mode) {
             return Ok(self.enter(queue, key, Contender::new(mode, true)));
         }
-        let waiter = Arc::new(WaiterState { mode, ..WaiterState::default() });
+        let waiter = Arc::new(WaiterState { mode, gives_up_at, ..WaiterState::default() });
         let ticket = self.next_ticket.fetch_add(1, Ordering::Relaxed);
         queue.add_waiter(ticket, &waiter);
         Err(Waiter { queue: Arc::clone(self), key: key.clone(), ticket, state: Some(waiter), answers: queue.answers })
@@ -254,6 +260,13 @@ impl QueueEntry {
         });
     }
 
+    /// Lets the tasks behind this one shorten its step back.
+    pub(super) fn note_step_back(&self, allowance: Allowance) {
+        if self.has_turn() {
+            self.queue.change(&self.key, |queue| queue.note_step_back(allowance));
+        }
+    }
+
     fn set_waiting<T>(&mut self, is_waiting: bool, then: impl FnOnce(&mut KeyQueue) -> T) -> T {
         let mut by_key = self.queue.by_key();
         let queue = by_key.get_mut(&self.key).expect("the queue has this entry");
@@ -304,8 +317,8 @@ mod tests {
     #[test]
     fn the_queue_is_first_come_first_served_and_ends_empty() {
         let queue = Arc::new(LocalQueue::default());
-        let first = queue.join(&key(), Mode::Exclusive).unwrap();
-        let mut waiters: Vec<_> = (0..3).map(|_| queue.join(&key(), Mode::Exclusive).unwrap_err()).collect();
+        let first = queue.join(&key(), Mode::Exclusive, None).unwrap();
+        let mut waiters: Vec<_> = (0..3).map(|_| queue.join(&key(), Mode::Exclusive, None).unwrap_err()).collect();
         assert!(waiters.iter_mut().all(|waiter| waiter.take_entry().is_none()));
         drop(first);
         let second = waiters[0].take_entry().unwrap();
@@ -321,9 +334,11 @@ mod tests {
     #[test]
     fn a_turn_that_arrives_at_a_dropped_waiter_is_passed_on() {
         let queue = Arc::new(LocalQueue::default());
-        let a = queue.join(&key(), Mode::Exclusive).unwrap();
-        let (b, mut c) =
-            (queue.join(&key(), Mode::Exclusive).unwrap_err(), queue.join(&key(), Mode::Exclusive).unwrap_err());
+        let a = queue.join(&key(), Mode::Exclusive, None).unwrap();
+        let (b, mut c) = (
+            queue.join(&key(), Mode::Exclusive, None).unwrap_err(),
+            queue.join(&key(), Mode::Exclusive, None).unwrap_err(),
+        );
         drop(a);
         drop(b);
         assert!(c.take_entry().is_some());
@@ -333,8 +348,8 @@ mod tests {
     #[test]
     fn thousands_of_waiters_leave_and_the_last_keeps_its_position() {
         let queue = Arc::new(LocalQueue::default());
-        let head = queue.join(&key(), Mode::Exclusive).unwrap();
-        let mut waiters: Vec<_> = (0..50_000).map(|_| queue.join(&key(), Mode::Exclusive).unwrap_err()).collect();
+        let head = queue.join(&key(), Mode::Exclusive, None).unwrap();
+        let mut waiters: Vec<_> = (0..50_000).map(|_| queue.join(&key(), Mode::Exclusive, None).unwrap_err()).collect();
         let mut last = waiters.pop().unwrap();
         // Each removal is a lookup. A linear search would take minutes in a debug build.
         waiters.reverse();
@@ -347,8 +362,8 @@ mod tests {
     #[test]
     fn an_outage_counts_from_the_first_failure_and_ends_with_an_answer() {
         let queue = Arc::new(LocalQueue::default());
-        let mut entry = queue.join(&key(), Mode::Exclusive).unwrap();
-        let waiter = queue.join(&key(), Mode::Exclusive).unwrap_err();
+        let mut entry = queue.join(&key(), Mode::Exclusive, None).unwrap();
+        let waiter = queue.join(&key(), Mode::Exclusive, None).unwrap_err();
         let error = Error::new(crate::ErrorKind::Unavailable, crate::Effect::None, "test", "acquire", "away");
         let start = Moment::now();
         let later = start.saturating_add(Duration::from_secs(1));

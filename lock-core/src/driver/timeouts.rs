@@ -26,6 +26,11 @@ impl Timeouts {
         }
     }
 
+    /// The end of the caller's timeout.
+    pub(super) fn gives_up_at(self) -> Option<Moment> {
+        self.own.map(|(end, _)| end)
+    }
+
     pub(super) fn are_set(self) -> bool {
         self.own.is_some() || self.has_outage_timeout
     }

@@ -29,7 +29,7 @@ pub(super) async fn wait_for_turn(
     mode: Mode,
     timeouts: &mut Timeouts,
 ) -> Result<QueueEntry> {
-    match driver.queue.join(key, mode) {
+    match driver.queue.join(key, mode, timeouts.gives_up_at()) {
         Ok(entry) => Ok(entry),
         Err(waiter) => {
             timeouts.arrived = Some(Moment::now());

@@ -21,6 +21,16 @@ fn keep_busy(tasks: &mut JoinSet<()>, lock: Lock, turn: Duration) {
     });
 }
 
+/// Starts a task that sends messages although nobody releases the lock.
+fn keep_announcing(tasks: &mut JoinSet<()>, race: Race, interval: Duration) {
+    tasks.spawn(async move {
+        loop {
+            pass(interval).await;
+            race.state().announce();
+        }
+    });
+}
+
 /// Takes a turn that spans the beginning of a period. So the next acquisition steps back.
 async fn until_due(race: &Race, lock: &Lock) {
     race.state().stopped = 1;
@@ -85,6 +95,81 @@ async fn a_stopped_waiter_or_a_distant_client_costs_busy_ones_at_most_a_tenth() 
             pass(ms(10_000)).await;
             let (grants, possible) = (race.state().grants, 10_000 / (turn + 4));
             assert!(grants >= possible * 9 / 10, "{grants} of {possible}: {:?}", (wake_up, clients, turn, stopped));
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_message_without_a_grant_takes_no_turn_from_a_distant_waiter() {
+    for (clients, turn, interval) in [(1, 200, 7), (3, 200, 7), (3, 200, 30), (4, 45, 7)] {
+        let (race, mut busy) = (Race::new(Push), JoinSet::new());
+        keep_announcing(&mut busy, race.clone(), ms(interval));
+        (0..clients).for_each(|_| keep_busy(&mut busy, race.lock(0), ms(turn)));
+        let distant = race.lock(25);
+        for _ in 0..8 {
+            pass(ms(330)).await;
+            let turn_ends = distant.run_within(ms(2_200 + clients * (turn + 4)), async |_| ()).await;
+            assert!(turn_ends.is_ok(), "{:?}: {turn_ends:?}", (clients, turn, interval));
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_messages_and_waiters_of_another_lock_cost_one_gap_in_each_period() {
+    let (race, mut busy) = (Race::new(Push), JoinSet::new());
+    race.state().stopped = 16;
+    keep_announcing(&mut busy, race.clone(), ms(50));
+    keep_busy(&mut busy, race.lock(0), ms(6));
+    pass(ms(18_000)).await;
+    let grants = race.state().grants;
+    assert!(grants >= (18_000 - 10 * 80) / 10, "{grants}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn step_backs_for_assumed_waiters_become_rare_until_one_is_used() {
+    for turn in [196, 1_996] {
+        let (race, mut busy) = (Race::new(Push), JoinSet::new());
+        race.state().is_blind = true;
+        let lock = race.lock(0);
+        let step_backs = async |length| {
+            let (began, mut count) = (Moment::now(), 0);
+            while since(began) < length {
+                let asked = Moment::now();
+                lock.run(async |_| pass(ms(turn)).await).await.unwrap();
+                count += u32::from(since(asked) > ms(turn + 50));
+            }
+            count
+        };
+        step_backs(ms(12_000)).await;
+        let count = step_backs(ms(90_000)).await;
+        assert!((9..=12).contains(&count), "{count} with turns of {turn} ms");
+        keep_busy(&mut busy, lock, ms(turn));
+        let distant = race.lock(25);
+        for limit in [9_200, 2_000, 2_000, 2_000] {
+            pass(ms(330)).await;
+            distant.run_within(ms(limit + turn), async |_| ()).await.unwrap();
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_task_behind_one_that_steps_back_gets_a_free_lock_in_time() {
+    for wake_up in [Push, Queue] {
+        let race = Race::new(wake_up);
+        let lock = race.lock(0);
+        // The lock is released after 2,004 ms, so the task arrives before the step back or during it.
+        for (arrival, limit) in [(1_000, 1_030), (2_000, 50), (2_005, 20), (2_005, 80), (2_030, 50)] {
+            let patient = async {
+                pass(ms(500)).await;
+                lock.run(async |_| ()).await
+            };
+            let hurried = async {
+                pass(ms(arrival)).await;
+                lock.run_within(ms(limit), async |_| ()).await
+            };
+            let ((), patient, hurried) = tokio::join!(until_due(&race, &lock), patient, hurried);
+            assert!(patient.and(hurried).is_ok(), "{wake_up:?}, {arrival}, {limit}");
+            pass(ms(2_000)).await;
         }
     }
 }

@@ -1,15 +1,24 @@
 //! How a client lets other waiters go first. `driver/fairness.rs` decides when it does.
+//!
+//! A turn has happened when the store shows another grant. A message only tells when to look, because it may announce
+//! the client's own release, or that of a lock with the same name in another database.
 
 use std::sync::Arc;
 use std::time::Duration;
+
+use tokio::sync::watch;
 
 use super::{Attempt, MAX_FLOOR, Pace, WakeSource};
 use crate::backend::{Backend, Grant, Inspection, Stop};
 use crate::clock::sleep_until;
 use crate::{LockKey, Moment, Result};
 
-/// How often a client without messages inspects the lock during a gap.
-const POLLS_PER_GAP: u32 = 4;
+/// How long a client pauses before it looks for the next grant, for each waiter. So a crowd sends few requests.
+const PAUSE_PER_WAITER: Duration = Duration::from_millis(1);
+
+/// The longest such pause. The last look comes this long before the end of a gap, so that no client mistakes the
+/// return of another one for a waiter's turn.
+const LONGEST_PAUSE: Duration = Duration::from_millis(16);
 
 /// A client that lets other waiters go first. It asks for the lock when they have had their turns, or when the lock has
 /// been free for the time `gap`, which shows that none of them wants it.
@@ -21,106 +30,134 @@ pub(crate) struct StepBack {
     pub(crate) may_re_enter: bool,
     /// Whether the store notifies each waiter of each release.
     pub(crate) has_messages: bool,
-    /// How many turns the others may still have.
-    pub(crate) turns: u64,
+    /// How many turns the others may have.
+    pub(crate) turns: u16,
     pub(crate) gap: Duration,
-    /// The last release that the client knows of.
+    /// When this client has released the lock.
     pub(crate) released_at: Moment,
-    /// When the client stops stepping back at the latest, and becomes an ordinary waiter.
-    pub(crate) ends_at: Moment,
+    /// When the client becomes an ordinary waiter at the latest. A task that queues behind it can bring this forward.
+    pub(crate) ends_at: watch::Sender<Moment>,
 }
 
 impl StepBack {
-    /// Steps back, and counts the turns of the others by the messages of `source`.
+    /// Steps back, and sleeps during each turn until `source` has a message.
     ///
-    /// After a gap without a message, the client inspects the lock. It avoids an attempt, which could arrive just after
-    /// the next release and overtake the others. But a re-entry, or an attempt after the holder's crash, can get a lock
-    /// that looks held. If either is possible, the client makes an attempt and returns any grant.
+    /// The client avoids an attempt, which could arrive just after the next release and overtake the others. But a
+    /// re-entry, or an attempt after the holder's crash, can get a lock that looks held. If either is possible, the
+    /// client makes an attempt during a long turn, and returns any grant.
     pub(super) async fn listen<F: Future<Output = Result<Attempt>> + Send>(
-        mut self,
+        &self,
         source: &impl WakeSource,
         stop: &Stop,
         mut attempt: impl FnMut() -> F + Send,
     ) -> Result<Option<Grant>> {
-        let (mut counted, mut pace) = (source.releases(), Pace::new());
-        loop {
-            let woken = source.woken();
-            let (releases, now) = (source.releases(), Moment::now());
-            if releases > counted {
-                self.turns = self.turns.saturating_sub(releases - counted);
-                (self.released_at, counted) = (now, releases);
-                stop.notes().changed_hands_at = Some(now);
-                stop.report_waiting();
-            }
-            if self.turns == 0 || self.ends_at <= now {
-                return Ok(None);
-            }
-            let silence = now.saturating_duration_since(self.released_at);
-            let mut pause = self.gap.checked_sub(silence);
-            if pause.is_none() {
-                let Some(seen) = self.inspect(stop).await else { return Ok(None) };
-                if source.releases() > counted {
-                    continue;
-                }
-                if !seen.held {
-                    stop.notes().unwanted_at = Some(now);
-                    return Ok(None);
-                }
-                pause = seen.remaining.filter(|remaining| !remaining.is_zero());
+        let (mut turns, mut pace, mut try_at) = (Turns::default(), Pace::new(), Moment::NEVER);
+        while let Some((seen, woken)) = self.next_holder(&turns, stop, || source.woken()).await {
+            let (remaining, now) = (seen.remaining.filter(|remaining| !remaining.is_zero()), Moment::now());
+            if turns.note(seen, stop) {
                 // On Kubernetes, only an attempt may find that the holder has crashed.
-                if self.may_re_enter || pause.is_none() || silence > MAX_FLOOR {
-                    match attempt().await? {
-                        Attempt::Granted(grant) => return Ok(Some(grant)),
-                        Attempt::Busy { remaining } => pause = remaining,
-                    }
-                }
+                let patience = remaining.filter(|_| !self.may_re_enter).unwrap_or(self.gap);
+                try_at = now.saturating_add(patience.min(MAX_FLOOR));
+            } else if try_at <= now {
+                try_at = match attempt().await? {
+                    Attempt::Granted(grant) => return Ok(Some(grant)),
+                    Attempt::Busy { remaining } => now.saturating_add(remaining.unwrap_or(MAX_FLOOR).min(MAX_FLOOR)),
+                };
+            }
+            if turns.count >= self.turns {
+                break;
             }
             tokio::select! {
                 biased;
-                () = stop.fired() => return Ok(None),
+                () = self.ended(stop) => break,
                 () = woken => {}
-                () = pace.sleep(source, pause) => {}
-                () = sleep_until(self.ends_at) => {}
+                () = pace.sleep(source, Some(try_at.remaining())) => {}
             }
+        }
+        Ok(None)
+    }
+
+    /// Steps back without messages. No release counts such a client as a waiter, so the others' numbers are too low,
+    /// and each stays back for at least a gap.
+    pub(crate) async fn poll_store(&self, stop: &Stop) {
+        let mut turns = Turns::default();
+        while let Some((seen, ())) = self.next_holder(&turns, stop, || ()).await {
+            turns.note(seen, stop);
+            if turns.count >= self.turns && self.released_at.saturating_add(self.gap) <= Moment::now() {
+                return;
+            }
+            tokio::time::sleep(LONGEST_PAUSE).await;
         }
     }
 
-    /// Steps back without messages, by polling the lock. Polling misses short turns, so this takes at least a gap.
-    pub(crate) async fn poll_store(mut self, stop: &Stop) {
-        let earliest_end = self.released_at.saturating_add(self.gap);
-        let mut last = Inspection::default();
-        while self.ends_at > Moment::now() {
-            let looked_at = Moment::now();
-            let Some(seen) = self.inspect(stop).await else { return };
-            if seen.held && !seen.has_grant_of(&last) {
-                self.turns = self.turns.saturating_sub(1);
+    /// Looks at the lock until it is held. Returns that state, and what `before_look` has returned just before. Returns
+    /// `None` if the step back is over.
+    ///
+    /// The pauses double. That misses few turns, because a client that needs longer to get the lock also needs longer
+    /// to release it.
+    async fn next_holder<T: Send>(
+        &self,
+        turns: &Turns,
+        stop: &Stop,
+        before_look: impl Fn() -> T + Send + Sync,
+    ) -> Option<(Inspection, T)> {
+        let free_since = if turns.count == 0 { self.released_at } else { Moment::now() };
+        let (gap_ends_at, last) = (free_since.saturating_add(self.gap), self.gap.saturating_sub(LONGEST_PAUSE));
+        let looks = async {
+            let mut after = (PAUSE_PER_WAITER * self.turns.into()).min(LONGEST_PAUSE);
+            loop {
+                sleep_until(free_since.saturating_add(after.min(last))).await;
+                let (noted, free_for) = (before_look(), Moment::now().saturating_duration_since(free_since));
+                // An error shows no grant. If it persists, the next attempt reports it.
+                if let Some(seen) = self.backend.inspect(&self.key).await.ok().filter(|seen| seen.held) {
+                    return Some((seen, noted));
+                }
+                if free_for >= last || gap_ends_at <= Moment::now() {
+                    sleep_until(gap_ends_at).await;
+                    stop.notes().unwanted_at = Some(Moment::now());
+                    return None;
+                }
+                after = free_for * 2;
             }
-            if seen.held || last.held {
-                self.released_at = looked_at;
-            }
-            let (now, gap_ends_at) = (Moment::now(), self.released_at.saturating_add(self.gap));
-            if seen.held && self.turns == 0 && earliest_end <= now {
-                return;
-            }
-            if !seen.held && gap_ends_at <= now {
-                stop.notes().unwanted_at = Some(now);
-                return;
-            }
-            last = seen;
+        };
+        tokio::select! {
+            biased;
+            () = self.ended(stop) => None,
+            holder = looks => holder,
+        }
+    }
+
+    /// Waits until the caller is gone, or the time is up.
+    async fn ended(&self, stop: &Stop) {
+        let mut changes = self.ends_at.subscribe();
+        loop {
+            let ends_at = *changes.borrow_and_update();
             tokio::select! {
                 biased;
                 () = stop.fired() => return,
-                () = sleep_until(now.saturating_add(self.gap / POLLS_PER_GAP).min(gap_ends_at).min(self.ends_at)) => {}
+                () = sleep_until(ends_at) => return,
+                _ = changes.changed() => {}
             }
         }
     }
+}
 
-    /// Returns `None` after an error, which ends the step back. If the error persists, the next attempt reports it.
-    async fn inspect(&self, stop: &Stop) -> Option<Inspection> {
-        let seen = self.backend.inspect(&self.key).await.ok()?;
-        if seen.held {
-            stop.report_waiting();
+/// The grants to other clients that the store has shown.
+#[derive(Default)]
+struct Turns {
+    count: u16,
+    last: Inspection,
+}
+
+impl Turns {
+    /// Returns whether `seen` is a new grant.
+    fn note(&mut self, seen: Inspection, stop: &Stop) -> bool {
+        let is_new = !seen.has_grant_of(&self.last);
+        if is_new && self.last.held {
+            stop.notes().changed_hands_at = Some(Moment::now());
         }
-        Some(seen)
+        stop.report_waiting();
+        *self = Self { count: self.count.saturating_add(is_new.into()), last: seen };
+        is_new
     }
 }

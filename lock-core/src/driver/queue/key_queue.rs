@@ -9,6 +9,7 @@ use tokio::sync::Notify;
 use super::turns::SharedTurns;
 use crate::backend::Stop;
 use crate::driver::HeldLease;
+use crate::driver::fairness::Allowance;
 use crate::{Error, Mode, Moment};
 
 #[derive(Debug, Default)]
@@ -40,6 +41,8 @@ struct Contention {
     outage: Option<Outage>,
     /// The `Stop` of the latest call that waits at the store. It carries the backend's notes about the wait.
     contender: Option<Stop>,
+    /// The time for the latest step back.
+    allowance: Option<Allowance>,
     /// When a writer of this process has last passed the lock on, or got it after a wait at the store.
     changed_hands_at: Option<Moment>,
 }
@@ -85,6 +88,7 @@ pub(crate) enum Delay {
 #[derive(Debug, Default)]
 pub(super) struct WaiterState {
     pub(super) mode: Mode,
+    pub(super) gives_up_at: Option<Moment>,
     pub(super) has_turn: AtomicBool,
     pub(super) wake: Notify,
 }
@@ -177,6 +181,16 @@ impl KeyQueue {
 
     pub(super) fn add_waiter(&mut self, ticket: u64, waiter: &Arc<WaiterState>) {
         self.contention().waiters.insert(ticket, Arc::clone(waiter));
+        if let Some((allowance, end)) = self.contention().allowance.as_ref().zip(waiter.gives_up_at) {
+            allowance.leave_time_before(end);
+        }
+    }
+
+    pub(super) fn note_step_back(&mut self, allowance: Allowance) {
+        if let Some(end) = self.waiters().filter_map(|(_, waiter)| waiter.gives_up_at).min() {
+            allowance.leave_time_before(end);
+        }
+        self.contention().allowance = Some(allowance);
     }
 
     pub(super) fn remove_waiter(&mut self, ticket: u64) {

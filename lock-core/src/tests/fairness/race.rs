@@ -26,12 +26,28 @@ pub(super) struct State {
     waiters: Vec<(Weak<Signal>, Duration)>,
     /// Waiters that each release counts, and that never take the lock.
     pub(super) stopped: u64,
+    /// Whether a release cannot count the waiters.
+    pub(super) is_blind: bool,
     /// Whether the tokens only count up, as they do after the store's clock was set back.
     pub(super) is_clock_behind: bool,
     /// What inspections show instead of the truth.
     pub(super) shown: Option<Inspection>,
     pub(super) grants: u64,
     pub(super) requests: u64,
+}
+
+impl State {
+    /// Sends the message of a release, and returns the number of its receivers.
+    pub(super) fn announce(&mut self) -> u64 {
+        self.waiters.retain(|(signal, _)| signal.strong_count() > 0);
+        for (signal, distance) in self.waiters.clone() {
+            tokio::spawn(async move {
+                pass(distance).await;
+                drop(signal.upgrade().inspect(|signal| signal.wake_after_release()));
+            });
+        }
+        self.waiters.len() as u64
+    }
 }
 
 impl Race {
@@ -102,16 +118,14 @@ impl Backend for Race {
     async fn release(&self, grant: &Grant) -> Result<Release> {
         let free = |state: &mut State| {
             assert_eq!(state.holder.take(), grant.fencing_token);
-            state.waiters.retain(|(signal, _)| signal.strong_count() > 0);
-            for (signal, distance) in state.waiters.clone() {
-                tokio::spawn(async move {
-                    pass(distance).await;
-                    drop(signal.upgrade().inspect(|signal| signal.wake_after_release()));
-                });
-            }
-            state.waiters.len() as u64 + state.stopped
+            state.announce() + state.stopped
         };
-        grant.report_waiters(self.request(free).await, 1);
+        let waiters = self.request(free).await;
+        if self.state().is_blind {
+            grant.assume_waiters(5, 1);
+        } else {
+            grant.report_waiters(waiters, 1);
+        }
         Ok(Release::Released)
     }
 

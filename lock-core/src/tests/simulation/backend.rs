@@ -162,7 +162,7 @@ impl Backend for SimulatedBackend {
         let op = if self.flaw == Some(Flaw::BlindRelease) { Op::BlindRelease } else { Op::Release };
         let answer = self.ask(op, &grant.claim, grant.fencing_token, Duration::ZERO).await?;
         let StoreReply::Released { waiters } = answer else { return Ok(Release::NotHeld) };
-        grant.report_waiters(waiters, 1);
+        grant.report_waiters(waiters + self.design.listeners, 1);
         Ok(Release::Released)
     }
 

@@ -41,6 +41,8 @@ pub(super) struct Design {
     pub(super) outlives_client: bool,
     /// Decides how a client steps back.
     pub(super) wake_up: WakeUp,
+    /// Clients that each release counts as waiters, and that never want the lock.
+    pub(super) listeners: u64,
 }
 
 #[derive(Debug, Default)]
@@ -154,7 +156,7 @@ impl Plan {
 
     /// A run with the default options and one fault. The fault ends at least one request before a call gives up.
     pub(super) fn with_hiccup(rng: &mut Rng) -> Self {
-        let plot = rng.choice(Plot::ALL).expect("there are plots");
+        let plot = rng.choice(Plot::WITH_FAULTS).expect("there are plots");
         let disturbance = rng.choice(Disturbance::OUTAGES).expect("there are outages");
         let disturbance = if plot == Plot::Elect && rng.bool() { Disturbance::Full } else { disturbance };
         let start = rng.i64(0..3_000 * MILLI);
@@ -174,12 +176,30 @@ impl Plan {
             end: 120_000 * MILLI,
         }
     }
+
+    /// A run without a fault, in which one busy client steps back for mere listeners.
+    pub(super) fn with_one_client(rng: &mut Rng) -> Self {
+        let plan = Self::with_hiccup(rng);
+        Self {
+            design: Design { listeners: rng.u64(1..20), ..plan.design },
+            hiccup: Some(Hiccup { plot: Plot::Hurry, disturbance: Disturbance::Silence, time: 0..0 }),
+            actors: vec![ActorPlan { delay: MILLI / 2..MILLI, users: 1, ..ActorPlan::default() }],
+            faults_end: 6_000 * MILLI,
+            ..plan
+        }
+    }
 }
 
 impl Design {
     fn draw(rng: &mut Rng) -> Self {
         let wake_up = if rng.bool() { WakeUp::Push } else { WakeUp::Poll };
-        Self { timeout_grows: rng.bool(), reads_first: rng.bool(), outlives_client: rng.u8(..5) > 0, wake_up }
+        Self {
+            timeout_grows: rng.bool(),
+            reads_first: rng.bool(),
+            outlives_client: rng.u8(..5) > 0,
+            wake_up,
+            listeners: 0,
+        }
     }
 }
 

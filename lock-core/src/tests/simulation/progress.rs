@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
 use fastrand::Rng;
-use futures_util::future::try_join_all;
+use futures_util::future::{try_join, try_join_all};
 use lock_testkit::simulation::{MILLI, Nanos};
 
 use super::hold_log::{HoldLog, WorkKind};
@@ -30,10 +30,12 @@ pub(super) enum Plot {
     AtMostOnce,
     AtLeastOnce,
     Set,
+    Hurry,
 }
 
 impl Plot {
-    pub(super) const ALL: [Self; 5] = [Self::Modes, Self::Elect, Self::AtMostOnce, Self::AtLeastOnce, Self::Set];
+    pub(super) const WITH_FAULTS: [Self; 5] =
+        [Self::Modes, Self::Elect, Self::AtMostOnce, Self::AtLeastOnce, Self::Set];
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -102,6 +104,7 @@ impl Caller {
         let once = lock.once(round.to_string(), ms(60_000))?;
         match self.hiccup.plot {
             Plot::Modes => self.mix_modes(&lock).await,
+            Plot::Hurry => self.hurry(&lock).await,
             Plot::Elect => lock.elect(async |guard| self.work(guard).await).await,
             Plot::AtMostOnce => {
                 self.outcomes.add_runs(round, 0);
@@ -138,6 +141,20 @@ impl Caller {
         drop(resident);
         let modes = [(); 4].map(|()| self.rng.choice([permit, permit, Mode::Shared, Mode::Exclusive]).unwrap());
         try_join_all(modes.map(|mode| self.hold(lock.clone().with_mode(mode)))).await.map(drop)
+    }
+
+    /// One task keeps taking the lock. Another has timeouts that suffice for that task's turn, but not for a gap.
+    async fn hurry(&self, lock: &Lock) -> Result<()> {
+        let keep_taking = async |pauses: Range<u64>, timeouts: Range<u64>| {
+            while self.log.now() < self.until {
+                pass(ms(fastrand::u64(pauses.clone()))).await;
+                let guard = lock.acquire_within(ms(fastrand::u64(timeouts.clone()))).await?;
+                let _work = self.log.begin(&guard, WorkKind::BareGuard);
+                pass(ms(10)).await;
+            }
+            Ok(())
+        };
+        try_join(keep_taking(0..2, 40..2_000), keep_taking(0..100, 40..120)).await.map(drop)
     }
 
     async fn hold(&self, lock: Lock) -> Result<()> {
