@@ -18,7 +18,7 @@ const LONG_IDLE: Duration = Duration::from_secs(60);
 /// The same for a scheduled run without `--wait`, which may wait for days, and needs no quick hand-over.
 const SHORT_IDLE: Duration = Duration::from_secs(2);
 
-/// How many waiters for one key may stay connected, with two connections each.
+/// How many waiters for one key may stay connected at first, with two connections each.
 const MAX_CONNECTED: u64 = 8;
 
 /// How many waiters without `--wait` keep their places in a queue. Several jobs may hang at once, and for days.
@@ -45,7 +45,7 @@ pub(super) struct PollPolicy {
     end: Option<Moment>,
     /// The last holder, and when it was first seen.
     holder: Option<(Inspection, Moment)>,
-    has_missed_a_turn: bool,
+    missed_turns: u64,
     stays: bool,
 }
 
@@ -54,7 +54,7 @@ impl PollPolicy {
     pub(super) fn new(wake_up: WakeUp, keep: Option<Duration>, max_wait: Option<Duration>) -> Self {
         let start = Moment::now();
         let end = max_wait.map(|max_wait| start.saturating_add(max_wait));
-        Self { wake_up, keep, start, max_wait, end, holder: None, has_missed_a_turn: false, stays: false }
+        Self { wake_up, keep, start, max_wait, end, holder: None, missed_turns: 0, stays: false }
     }
 
     /// Ends the wait at `end`, unless `--wait` ends it sooner.
@@ -73,11 +73,11 @@ impl PollPolicy {
             return false;
         }
         let held_for = self.note_holder(found);
-        let has_few_waiters = found.waiters.map(|waiters| waiters <= MAX_CONNECTED);
+        let has_few_waiters = found.waiters.map(|waiters| waiters <= self.max_connected());
         let places = if self.max_wait.is_some() { MAX_CONNECTED } else { MAX_QUEUED };
         self.stays |= self.wake_up == WakeUp::Queue && found.waiters.is_some_and(|waiters| waiters <= places);
-        self.stays |= self.has_missed_a_turn && has_few_waiters == Some(true);
-        let is_contested = self.has_missed_a_turn || has_few_waiters == Some(false);
+        self.stays |= self.missed_turns > 0 && has_few_waiters == Some(true);
+        let is_contested = self.missed_turns > 0 || has_few_waiters == Some(false);
         let enough =
             if self.keep.is_some() && self.max_wait.is_none() && !is_contested { SHORT_IDLE } else { LONG_IDLE };
         // A writer behind a group stays connected, because only its place in the queue keeps new readers out.
@@ -91,8 +91,8 @@ impl PollPolicy {
         }
         let held_for = self.note_holder(found);
         match found.waiters {
-            Some(waiters) => self.has_missed_a_turn && waiters < MAX_CONNECTED,
-            None => self.has_missed_a_turn && held_for < LONG_IDLE && self.wake_up != WakeUp::Poll,
+            Some(waiters) => self.missed_turns > 0 && waiters < self.max_connected(),
+            None => self.missed_turns > 0 && held_for < LONG_IDLE && self.wake_up != WakeUp::Poll,
         }
     }
 
@@ -112,6 +112,12 @@ impl PollPolicy {
         self.keep.map_or(longest, |keep| longest.min(keep / 3))
     }
 
+    /// Among how many waiters this one may stay connected. The number grows with its missed turns, because the others
+    /// may never become fewer. It grows slowly, because all waiters of a pile miss the same turns.
+    fn max_connected(&self) -> u64 {
+        MAX_CONNECTED + self.missed_turns.saturating_sub(1).isqrt()
+    }
+
     fn time_for_polls(&self) -> Duration {
         match self.keep {
             // Such a short record could be written and expire while a poll waits for a slow login.
@@ -122,7 +128,7 @@ impl PollPolicy {
 
     /// Notes the holder in `found`, and returns the time since this waiter first saw it.
     fn note_holder(&mut self, found: &Inspection) -> Duration {
-        self.has_missed_a_turn |= self.holder.take_if(|(last, _)| !found.has_grant_of(last)).is_some();
+        self.missed_turns += u64::from(self.holder.take_if(|(last, _)| !found.has_grant_of(last)).is_some());
         let (_, since) = self.holder.get_or_insert_with(|| (found.clone(), Moment::now()));
         Moment::now().saturating_duration_since(*since)
     }
@@ -189,6 +195,15 @@ mod tests {
         let polls = [held(1, Some(0)), Inspection::default(), held(2, Some(8)), held(2, Some(7))];
         assert_eq!(polls.map(|found| policy.should_reconnect(&found)), [false, true, false, true]);
         assert_eq!(disconnects_after(&mut policy, |_| held(2, Some(8))).await, None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_waiter_joins_a_crowd_that_never_shrinks_and_a_large_one_later() {
+        for (crowd, missed_turns) in [(8, 2), (9, 5), (16, 82), (30, 530)] {
+            let mut policy = PollPolicy::new(WakeUp::Push, None, None);
+            assert_eq!((0..1_000).find(|turn| policy.should_reconnect(&held(*turn, Some(crowd)))), Some(missed_turns));
+            assert_eq!(disconnects_after(&mut policy, |_| held(missed_turns, Some(crowd + 1))).await, None);
+        }
     }
 
     #[tokio::test(start_paused = true)]
