@@ -96,7 +96,8 @@ impl Algorithm {
                 let grant = Grant::new(claim.clone(), sent_at, ttl.given).with_state(Arc::<WonRound>::clone(&won));
                 let grant = if settings.fenced {
                     // If the earlier lease has ended meanwhile, another claim may have held the lock.
-                    let kept = kept.filter(|_| tokens.get(claim, Moment::now()).is_some());
+                    let kept =
+                        kept.filter(|kept| tokens.get(claim, Moment::now()).is_some_and(|held| held.token == *kept));
                     fencing::mint_token(nodes, settings, &ballot, valid_until, &tally.yes, kept)
                         .await
                         .inspect(|&token| tokens.add(claim, HeldToken { token, round: number, valid_until }, sent_at))
