@@ -124,11 +124,18 @@ fn first_timeout(rounds: &[Round]) -> Option<(usize, Moment)> {
     open.map(|(at, round)| (at, round.timeout_at())).min_by_key(|&(_, timeout_at)| timeout_at)
 }
 
-/// Collects the nodes' replies, each with its node's number, until all nodes have replied or `timeout_at` has passed.
-pub(crate) async fn gather<T>(timeout_at: Moment, calls: &mut Calls<T>) -> Vec<(usize, Result<T>)> {
+/// Collects the nodes' replies, each with its node's number, until all nodes have replied, the replies
+/// `suffice`, or `timeout_at` has passed.
+pub(crate) async fn gather<T>(
+    timeout_at: Moment,
+    calls: &mut Calls<T>,
+    suffice: impl Fn(&[(usize, Result<T>)]) -> bool + Send + Sync,
+) -> Vec<(usize, Result<T>)> {
     let mut replies = Vec::new();
     let receiving = async {
-        while let Some(reply) = calls.next().await {
+        while !suffice(&replies)
+            && let Some(reply) = calls.next().await
+        {
             replies.push(reply);
         }
     };

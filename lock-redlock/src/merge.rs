@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
 
 use lock_core::FencingToken;
 use lock_core::backend::Inspection;
@@ -71,6 +72,14 @@ pub(crate) fn inspection(seen: &[Option<NodeView>], nodes: usize) -> Option<Insp
     Some(inspection)
 }
 
+/// Whether two nodes show the same. Their remaining times differ a little, and more if one has missed a renewal.
+#[allow(clippy::ref_option, reason = "it compares two replies, and a reply is an `Option`")]
+pub(crate) fn agree(one: &Option<NodeView>, other: &Option<NodeView>) -> bool {
+    let (Some(one), Some(other)) = (one, other) else { return one.is_none() && other.is_none() };
+    let [left, other_left] = [one, other].map(|view| view.remaining.unwrap_or(Duration::MAX));
+    one.value == other.value && one.fence == other.fence && left.abs_diff(other_left) <= left / 100
+}
+
 /// The keys that a majority of `nodes` may hold. A node that did not answer counts as holding every key, so that no
 /// held lock is missing.
 pub(crate) fn held_keys(found: &[Vec<String>], nodes: usize) -> Vec<&str> {
@@ -84,8 +93,6 @@ pub(crate) fn held_keys(found: &[Vec<String>], nodes: usize) -> Vec<&str> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     const A: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa";

@@ -100,14 +100,20 @@ impl Nodes {
     }
 
     /// Returns the replies that arrive within `max_wait`. Fails if they are not from a majority.
+    /// It waits for no further node once a majority of the replies `agree`.
     pub(crate) async fn read<T: Send + 'static>(
         &self,
         max_wait: Duration,
         backend: &str,
         operation: &'static str,
         mut calls: Calls<T>,
+        agree: fn(&T, &T) -> bool,
     ) -> Result<Vec<T>> {
-        let answers = ask::gather(Moment::now().saturating_add(max_wait), &mut calls).await;
+        let has_majority = |answers: &[(usize, Result<T>)]| {
+            let replies = || answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
+            replies().any(|one| replies().filter(|other| agree(one, other)).count() >= majority(self.len()))
+        };
+        let answers = ask::gather(Moment::now().saturating_add(max_wait), &mut calls, has_majority).await;
         self.finish_in_background(calls);
         let (mut replies, mut failures) = (Vec::new(), Vec::new());
         let mut silent: Vec<_> = (0..self.len()).collect();
@@ -212,7 +218,7 @@ impl Nodes {
     async fn log_in(&self, max_wait: Duration) -> Vec<Result<()>> {
         let needed = majority(self.len());
         let mut calls = self.calls(|nodes, at| async move { nodes[at].log_in().await });
-        let mut ended = ask::gather(Moment::now().saturating_add(max_wait), &mut calls).await;
+        let mut ended = ask::gather(Moment::now().saturating_add(max_wait), &mut calls, |_| false).await;
         loop {
             let connected = ended.iter().filter(|(_, login)| login.is_ok()).count();
             if connected >= needed || connected + calls.len() < needed {

@@ -210,14 +210,19 @@ impl Redlock {
     }
 
     /// Reads a lock on all nodes that answer.
-    async fn views(&self, key: &LockKey, operation: &'static str) -> Result<Vec<Option<NodeView>>> {
+    async fn views(
+        &self,
+        key: &LockKey,
+        operation: &'static str,
+        agree: fn(&Option<NodeView>, &Option<NodeView>) -> bool,
+    ) -> Result<Vec<Option<NodeView>>> {
         let Algorithm { nodes, settings, .. } = &self.algorithm;
         let names = Arc::new(settings.names(key, operation)?);
         let calls = nodes.calls(|nodes, at| {
             let names = Arc::clone(&names);
             async move { nodes[at].inspect(&names).await }
         });
-        let views = nodes.read(nodes.read_timeout(&settings.options), self.name(), operation, calls).await;
+        let views = nodes.read(nodes.read_timeout(&settings.options), self.name(), operation, calls, agree).await;
         views.map_err(|error| error.with_key(key))
     }
 
@@ -231,7 +236,7 @@ impl Redlock {
     /// Reads the lock, and ends the grant that it has found.
     async fn force(&self, key: &LockKey, seen: Option<&Inspection>) -> Result<Release> {
         let Algorithm { nodes, settings, .. } = &self.algorithm;
-        let views = self.views(key, "force_release").await?;
+        let views = self.views(key, "force_release", |_, _| false).await?;
         if let Some(seen) = seen
             && !self.merged(&views, key, "force_release")?.has_grant_of(seen)
         {
@@ -314,7 +319,8 @@ impl Backend for Redlock {
     }
 
     async fn inspect(&self, key: &LockKey) -> Result<Inspection> {
-        self.merged(&self.views(key, "inspect").await?, key, "inspect")
+        // A client that steps back reads the lock at each turn, so a slow node must not delay this.
+        self.merged(&self.views(key, "inspect", merge::agree).await?, key, "inspect")
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<LockKey>> {
@@ -331,7 +337,7 @@ impl Backend for Redlock {
             let prefix = Arc::clone(&prefix);
             async move { nodes[at].list(&prefix).await }
         });
-        let found = nodes.read(nodes.read_timeout(&settings.options), self.name(), "list", calls).await?;
+        let found = nodes.read(nodes.read_timeout(&settings.options), self.name(), "list", calls, |_, _| false).await?;
         let held = merge::held_keys(&found, nodes.len()).into_iter();
         // A name that is not a valid `LockKey` does not belong to a lock.
         Ok(held.filter_map(|key| LockKey::new(key.strip_prefix(&settings.options.prefix)?).ok()).collect())

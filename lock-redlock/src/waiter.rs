@@ -94,7 +94,7 @@ impl Waiter<'_> {
 impl SubscribedWaiter<'_> {
     /// Runs rounds until this claim gets the lock, or finds that another claim has it.
     ///
-    /// If other clients wait too, a woken waiter first pauses for a random time, and asks one node whether the lock is
+    /// If several others wait too, a woken waiter first pauses for a random time, and asks one node whether the lock is
     /// still free. It does the same after a split vote, which is a refused round that shows no holder with a majority.
     async fn attempt(&self) -> Result<Attempt> {
         if std::mem::take(&mut self.last().is_unreported) {
@@ -106,7 +106,8 @@ impl SubscribedWaiter<'_> {
         // A pause is a multiple of the last round's duration. So a claim that has had no round tries at once.
         let is_woken = self.listeners.take_woken() && !self.last().refusals.nodes.is_empty();
         let took = self.last().took;
-        let mut pause = (is_woken && others > 0)
+        // Two claims need no pause, and one other subscriber is often the holder, whose subscription lingers.
+        let mut pause = (is_woken && others > 1)
             .then(|| took.saturating_mul(ROUND_TRIPS_PER_WAITER.saturating_mul(others.saturating_add(1))));
         let overdue_at = self.began_at.saturating_add(OVERDUE_AFTER.saturating_mul(others.saturating_add(1)));
         if is_woken && overdue_at.remaining().is_zero() {
@@ -166,7 +167,7 @@ impl SubscribedWaiter<'_> {
             async move { nodes[at].inspect(&entry.names).await }
         })]);
         let timeout_at = Moment::now().saturating_add(nodes.timeout_for(&settings.options, ttl.given));
-        let seen = ask::gather(timeout_at, &mut calls).await;
+        let seen = ask::gather(timeout_at, &mut calls, |_| false).await;
         nodes.finish_in_background(calls);
         // If the node fails or is silent, the next round decides.
         !matches!(*seen, [(_, Ok(Some(_)))])

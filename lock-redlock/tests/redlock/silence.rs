@@ -15,10 +15,10 @@ async fn connect(nodes: &RedisNodes, options: RedlockOptions) -> Redlock {
     Redlock::connect_with(nodes.urls(), options).await.unwrap()
 }
 
-fn have_two_subscribers(node: &RedisServer, names: &[String]) -> bool {
+fn have_three_subscribers(node: &RedisServer, names: &[String]) -> bool {
     let channels: Vec<_> = names.iter().map(|name| format!("hasp-redlock-released:{{hasp:{name}}}")).collect();
     let command: Vec<_> = ["PUBSUB", "NUMSUB"].into_iter().chain(channels.iter().map(String::as_str)).collect();
-    node.command::<Vec<(String, u64)>>(&command).unwrap().iter().all(|(_, count)| *count == 2)
+    node.command::<Vec<(String, u64)>>(&command).unwrap().iter().all(|(_, count)| *count == 3)
 }
 
 #[tokio::test]
@@ -41,24 +41,35 @@ async fn every_operation_ends_although_a_node_is_silent() {
     soon(redlock.close()).await.unwrap();
 }
 
+#[tokio::test]
+async fn an_inspection_ends_when_a_majority_agrees() {
+    let nodes = RedisNodes::start(3).unwrap();
+    let redlock = connect(&nodes, options(NEVER)).await.fenced();
+    nodes[2].stop().unwrap();
+    let claim = fixed_claim("a", NEVER);
+    assert!(!soon(redlock.inspect(&claim.key)).await.unwrap().held);
+    let grant = acquire(&redlock, &claim).await;
+    assert_eq!(soon(redlock.inspect(&claim.key)).await.unwrap().fencing_token, grant.fencing_token);
+}
+
 /// Each woken waiter asks a random node whether the lock is free. With so many locks, one of them asks the silent node.
 #[tokio::test]
 async fn waiters_that_ask_a_silent_node_get_the_lock() {
     let nodes = RedisNodes::start(3).unwrap();
     let client = async || locks(connect(&nodes, options(SHORT_TIMEOUT)).await, Lease::fixed(NEVER));
-    let (holder, first, second) = (client().await, client().await, client().await);
+    let (holder, first, second, third) = (client().await, client().await, client().await, client().await);
     nodes[2].stop().unwrap();
     let names: Vec<_> = (0..24).map(|number| format!("{number}")).collect();
     let take = async |locks: &Locks, name: &str| locks.lock(name).unwrap().acquire_within(NEVER).await.unwrap();
     let held = soon(join_all(names.iter().map(|name| take(&holder, name)))).await;
     let wait = async |locks: &Locks| join_all(names.iter().map(async |name| drop(take(locks, name).await))).await;
     let release = async {
-        eventually("both wait for each lock", async || have_two_subscribers(&nodes[0], &names)).await;
+        eventually("all wait for each lock", async || have_three_subscribers(&nodes[0], &names)).await;
         // In this time the waiters learn of each other.
         tokio::time::sleep(millis(200)).await;
         drop(held);
     };
-    soon(async { tokio::join!(wait(&first), wait(&second), release) }).await;
+    soon(async { tokio::join!(wait(&first), wait(&second), wait(&third), release) }).await;
 }
 
 #[tokio::test]

@@ -208,6 +208,26 @@ async fn all_of_many_waiters_get_the_lock() {
     eventually("no subscription is left", async || subscribed(&fixture.nodes, "a") == [false; 5]).await;
 }
 
+/// After a pause, a waiter reads the lock before its round.
+#[tokio::test]
+async fn the_holders_own_subscription_makes_no_waiter_pause() {
+    let fixture = Fixture::new(1);
+    let (holder, waiting) = (fixture.redlock(NEVER).await, connect(&fixture, without_polling()).await);
+    let held = acquire(&holder, &fixed_claim("a", LONG)).await;
+    let connection = lock_redis::Connection::connect(&fixture.nodes[0].url()).await.unwrap();
+    let _lingering = connection.subscribe("hasp-redlock-released:{hasp:a}");
+    until_subscribed(&fixture.nodes, "a", 1).await;
+    let monitor = fixture.nodes[0].monitor().unwrap();
+    let names = || Vec::from_iter(monitor.commands().unwrap().iter().map(|command| command.name().to_owned()));
+    let waiter = Waiter::start(waiting, fixed_claim("a", LONG)).await;
+    eventually("it has counted both", async || names().iter().filter(|name| *name == "PUBSUB").count() >= 2).await;
+    assert_eq!(holder.release(&held).await.unwrap(), Release::Released);
+    waiter.granted().await;
+    let names = names();
+    let mut after_release = names.iter().skip_while(|name| *name != "PUBLISH");
+    assert_eq!(after_release.find(|name| ["GET", "SET"].contains(&name.as_str())).unwrap(), "SET", "{names:?}");
+}
+
 #[tokio::test]
 async fn an_idle_waiter_sends_few_requests() {
     let fixture = Fixture::new(3);
