@@ -1,6 +1,9 @@
 //! `hasp status`.
 
+#[cfg(feature = "redis")]
+mod databases;
 mod lock_state;
+mod reader;
 mod watch;
 
 use std::sync::Arc;
@@ -13,6 +16,7 @@ use crate::failure::Failure;
 use crate::store::StoreOptions;
 use crate::{key, output, runtime};
 use lock_state::LockState;
+use reader::Reader;
 
 const HELP: &str = "\
 Examples:
@@ -39,6 +43,9 @@ Exit codes:
 ///
 /// A field that the store does not report is `-`, or `null` in JSON. For a shared lock, the column HOLDER and the JSON
 /// field `holders` show the number of holders.
+///
+/// Redis cannot always tell waiters from those of a lock with the same name in another database. WAITERS is then a
+/// range such as `0-3`, which JSON gives as `waiters_at_least` and `waiters`.
 #[derive(Debug, Args)]
 #[command(after_long_help = HELP, override_usage = "hasp status [OPTIONS] <KEY>...|--all|--prefix <TEXT>")]
 pub(crate) struct Options {
@@ -71,14 +78,19 @@ pub(crate) fn run(options: &Options) -> Result<u8, Failure> {
     let prefix = options.prefix.as_deref().or_else(|| options.all.then_some(""));
     runtime::block_on(async {
         let backend = store.connect().await?;
-        let mut follower = match prefix {
+        let follower = match prefix {
             Some(prefix) => Follower::of_prefix(Arc::clone(&backend), prefix),
             None => Follower::new(Arc::clone(&backend), options.keys.clone()),
         };
+        let mut reader = Reader {
+            follower,
+            #[cfg(feature = "redis")]
+            databases: databases::Databases::of(&store.kind, &*backend),
+        };
         if options.watch {
-            return watch::run(follower, prefix.is_none(), options.json).await;
+            return watch::run(reader, prefix.is_none(), options.json).await;
         }
-        let locks: Vec<_> = lock_state::read(&mut follower).await?.into_iter().map(LockState::from).collect();
+        let locks = reader.read().await?;
         runtime::close(&backend).await;
         output::print(&if options.json { LockState::json(&locks) } else { LockState::table(&locks) })?;
         let is_held = locks.iter().any(|lock| lock.found.held);

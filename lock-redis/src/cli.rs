@@ -5,8 +5,9 @@ use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, Client, RedisResult};
 use tokio::task::JoinSet;
 
-use crate::ConnectionOptions;
 use crate::connection::transport::socket_opener::SocketOpener;
+use crate::error::explain;
+use crate::{Connection, ConnectionOptions};
 
 /// Opens a connection for the checks of `hasp doctor`. It does not reconnect.
 ///
@@ -20,4 +21,10 @@ pub async fn connect(client: &Client, options: &ConnectionOptions) -> RedisResul
     connection.set_response_timeout(options.request_limit);
     tasks.detach_all();
     Ok(connection)
+}
+
+/// Returns the reply to `CLIENT LIST TYPE pubsub`, for `hasp status`.
+pub async fn list_subscribers(connection: &Connection) -> lock_core::Result<String> {
+    let list = connection.transport().command(redis::cmd("CLIENT").arg("LIST").arg("TYPE").arg("pubsub")).await;
+    list.map_err(|failure| explain(&failure, "redis", "inspect"))
 }

@@ -65,13 +65,17 @@ impl Redis {
         Ok(Self { secrets: access.secrets(&url), server: Server::read(url)?, access, strategy })
     }
 
-    pub(super) async fn connect(&self) -> Result<Arc<dyn Backend>> {
+    pub async fn connection(&self) -> Result<Connection> {
         let options = self.access.options().with_secrets(self.secrets.clone());
-        let connection = match &self.server {
-            Server::At(url) => Connection::connect_with(url, options).await?,
-            Server::Cluster(nodes) => Connection::connect_cluster(nodes, options).await?,
-            Server::Under { sentinels, master } => Connection::connect_sentinel(sentinels, master, options).await?,
-        };
+        match &self.server {
+            Server::At(url) => Connection::connect_with(url, options).await,
+            Server::Cluster(nodes) => Connection::connect_cluster(nodes, options).await,
+            Server::Under { sentinels, master } => Connection::connect_sentinel(sentinels, master, options).await,
+        }
+    }
+
+    pub(super) async fn connect(&self) -> Result<Arc<dyn Backend>> {
+        let connection = self.connection().await?;
         Ok(match &self.strategy {
             Strategy::Token(options) => Arc::new(Token::from_connection(connection, options.clone()).await?),
             Strategy::Fair(options) => Arc::new(Fair::from_connection(connection, options.clone()).await?),

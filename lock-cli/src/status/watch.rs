@@ -1,5 +1,6 @@
 //! `hasp status --watch`.
 
+use std::collections::HashMap;
 use std::convert::Infallible;
 use std::io::{IsTerminal, stdout};
 use std::time::SystemTime;
@@ -7,24 +8,24 @@ use std::time::SystemTime;
 use humantime::format_rfc3339_seconds;
 use lock_core::backend::Inspection;
 use lock_core::cli::NO_DANGER;
-use lock_core::{Follower, Sighting};
 use nix::sys::signal::Signal;
 
-use super::lock_state::{LockState, read};
+use super::lock_state::LockState;
+use super::reader::Reader;
 use crate::failure::Failure;
 use crate::signals::{self, Signals};
 use crate::{holder, output};
 
 /// Shows the locks until a signal arrives. The table includes free locks only if the user has named them.
-pub(super) async fn run(mut follower: Follower, are_named: bool, json: bool) -> Result<u8, Failure> {
+pub(super) async fn run(mut reader: Reader, are_named: bool, json: bool) -> Result<u8, Failure> {
     let mut signals = Signals::listen()?;
     let shown = async {
         // The first reading must succeed, because a wrong address or a missing permission does not go away.
-        let first = read(&mut follower).await?;
+        let first = reader.read().await?;
         if !json && stdout().is_terminal() {
-            refresh_table(follower, first, are_named).await
+            refresh_table(reader, first, are_named).await
         } else {
-            print_changes(follower, first, json).await
+            print_changes(reader, first, json).await
         }
     };
     tokio::select! {
@@ -33,7 +34,7 @@ pub(super) async fn run(mut follower: Follower, are_named: bool, json: bool) -> 
     }
 }
 
-async fn refresh_table(mut follower: Follower, first: Vec<Sighting>, are_named: bool) -> Result<Infallible, Failure> {
+async fn refresh_table(mut reader: Reader, first: Vec<LockState>, are_named: bool) -> Result<Infallible, Failure> {
     const CLEAR: &str = "\x1b[2J";
     const GO_TO_THE_TOP: &str = "\x1b[H";
     const CLEAR_REST_OF_LINE: &str = "\x1b[K";
@@ -44,8 +45,8 @@ async fn refresh_table(mut follower: Follower, first: Vec<Sighting>, are_named: 
     loop {
         let text = match reading {
             Ok(locks) => {
-                let shown = locks.into_iter().filter(|seen| are_named || seen.state.held);
-                LockState::table(&Vec::from_iter(shown.map(LockState::from)))
+                let shown = locks.into_iter().filter(|lock| are_named || lock.found.held);
+                LockState::table(&Vec::from_iter(shown))
             }
             Err(failure) => format!("{failure}\n"),
         };
@@ -59,17 +60,19 @@ async fn refresh_table(mut follower: Follower, first: Vec<Sighting>, are_named: 
         }
         let lines: String = lines.iter().map(|line| format!("{line}{CLEAR_REST_OF_LINE}\n")).collect();
         output::print(&format!("{GO_TO_THE_TOP}{lines}{CLEAR_BELOW}"))?;
-        reading = read(&mut follower).await;
+        reading = reader.read().await;
     }
 }
 
-async fn print_changes(mut follower: Follower, first: Vec<Sighting>, json: bool) -> Result<Infallible, Failure> {
+async fn print_changes(mut reader: Reader, first: Vec<LockState>, json: bool) -> Result<Infallible, Failure> {
     let (mut reading, mut failed) = (Ok::<_, Failure>(first), None);
+    let mut before = HashMap::new();
     loop {
         match reading {
             Ok(locks) => {
-                let is_new = |seen: &Sighting| has_changed(seen.before.as_ref(), &seen.state);
-                let changed: Vec<_> = locks.into_iter().filter(is_new).map(LockState::from).collect();
+                let is_new = |lock: &&LockState| has_changed(before.get(&lock.key), &lock.found);
+                let changed: Vec<_> = locks.iter().filter(is_new).cloned().collect();
+                before = locks.into_iter().map(|lock| (lock.key, lock.found)).collect();
                 let printed = if json { LockState::json(&changed) } else { changed.iter().map(line).collect() };
                 output::print(&printed)?;
                 failed = None;
@@ -81,7 +84,7 @@ async fn print_changes(mut follower: Follower, first: Vec<Sighting>, json: bool)
                 failed = Some(failure.message);
             }
         }
-        reading = read(&mut follower).await;
+        reading = reader.read().await;
     }
 }
 
@@ -93,11 +96,11 @@ fn has_changed(before: Option<&Inspection>, now: &Inspection) -> bool {
     })
 }
 
-fn line(LockState { key, found }: &LockState) -> String {
+fn line(lock @ LockState { key, found, .. }: &LockState) -> String {
     let time = format_rfc3339_seconds(SystemTime::now());
-    let waiters = match found.waiters {
-        None | Some(0) => String::new(),
-        Some(1) => ", 1 waiter".to_owned(),
+    let waiters = match lock.waiters().as_deref() {
+        None | Some("0") => String::new(),
+        Some("1") => ", 1 waiter".to_owned(),
         Some(waiters) => format!(", {waiters} waiters"),
     };
     if !found.held {

@@ -34,6 +34,32 @@ fn a_table_shows_the_holder_and_the_waiters() {
 }
 
 #[test]
+fn the_waiters_of_another_database_are_left_out_or_shown_as_uncertain() {
+    for strategy in ["token", "reentrant"] {
+        let server = RedisServer::start().unwrap();
+        let [ours, theirs] = [0, 5].map(|db| format!("redis://{}/{db}?strategy={strategy}", server.addr()));
+        let waiters = |store, key| {
+            let state = status(store, key);
+            (state["waiters_at_least"].as_u64(), state["waiters"].as_u64().unwrap())
+        };
+        let _holders = [Running::hold(&ours, "jobs"), Running::hold(&ours, "mail"), Running::hold(&theirs, "jobs")];
+        let _theirs = [(); 2].map(|()| Running::start(&mut hasp(&theirs, "hold jobs")));
+        block_until("both wait", || waiters(&theirs, "jobs") == (None, 2));
+        assert_eq!(waiters(&ours, "jobs"), (None, 0));
+
+        let ours_too = Running::start(&mut hasp(&ours, "hold jobs"));
+        block_until("ours waits", || waiters(&ours, "jobs") == (None, 1));
+        drop(ours_too);
+        let _for_mail = Running::start(&mut hasp(&ours, "hold mail"));
+        block_until("either lock may have the waiter", || waiters(&ours, "jobs") == (Some(0), 1));
+        assert!(run(&ours, "status jobs").output.contains("  0-1  "));
+
+        server.command::<()>(&["ACL", "SETUSER", "default", "-client"]).unwrap();
+        assert_eq!(waiters(&ours, "jobs"), (Some(0), 2));
+    }
+}
+
+#[test]
 fn locks_in_postgres_are_shown_and_unlocked() {
     let server = PostgresServer::start().unwrap();
     let store = server.url();
