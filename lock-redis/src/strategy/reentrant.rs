@@ -43,7 +43,7 @@ pub struct Reentrant {
 
 impl Reentrant {
     /// Step 1, once. A waiter repeats it whenever the lock may have become free.
-    async fn attempt(&self, claim: &Claim, ttl: &Ttl, names: &Names) -> Result<Attempt> {
+    async fn attempt(&self, claim: &Claim, ttl: &Ttl, names: &Names, stop: Option<&Stop>) -> Result<Attempt> {
         let call = Call {
             keys: &[claim.key.as_str(), &names.fence],
             args: &[&owner(claim), &id(claim), label(claim), &ttl.millis, &ttl.fence_millis],
@@ -57,6 +57,13 @@ impl Reentrant {
                 Box::pin(min_replicas.acquire(&self.connection, &self.scripts.acquire, &call, undo)).await
             }
         };
+        let is_unknown = answer.as_ref().is_err_and(clash::is_refusal);
+        if let Some(stop) = stop.filter(|stop| is_unknown || stop.is_waiting()) {
+            stop.report_blocker(is_unknown.then(|| clash::UNKNOWN.to_owned()));
+        }
+        if is_unknown {
+            return Box::pin(self.busy_if_expiring(&claim.key)).await;
+        }
         Ok(match answer.map_err(|failure| explain_key(&failure, "acquire", &claim.key))? {
             busy @ ..=0 => answer::busy(busy),
             token => {
@@ -64,6 +71,16 @@ impl Reentrant {
                 Attempt::Granted(grant.with_fencing_token(FencingToken::new(token.unsigned_abs())))
             }
         })
+    }
+
+    /// Ends an attempt that has found a hash of an unknown format. With a ttl, it may be a lock of another program.
+    async fn busy_if_expiring(&self, key: &LockKey) -> Result<Attempt> {
+        match self.connection.transport().command::<i64>(redis::cmd("PTTL").arg(key.as_str())).await {
+            Ok(clash::NO_TTL) => Err(clash::error("acquire", key)),
+            // If the hash has gone meanwhile, a waiter tries again at once.
+            Ok(pttl) => Ok(Attempt::Busy { remaining: answer::remaining(pttl.max(1)) }),
+            Err(failure) => Err(explain_key(&failure, "acquire", key).with_effect(Effect::None)),
+        }
     }
 
     /// Step 2, for all leases that are due. They are sent in batches.
@@ -140,14 +157,14 @@ impl Backend for Reentrant {
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
         let ttl = self.ttl(claim.lease.ttl(), "acquire", &claim.key)?;
         let names = Names::new(&claim.key, "acquire")?;
-        Ok(self.ledger.granted(answer::granted(self.attempt(claim, &ttl, &names).await?)))
+        Ok(self.ledger.granted(answer::granted(self.attempt(claim, &ttl, &names, None).await?)))
     }
 
     async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
         let ttl = self.ttl(claim.lease.ttl(), "acquire", &claim.key)?;
         let names = Names::new(&claim.key, "acquire")?;
         let (channel, is_dedicated) = (|| names.channel.clone(), self.options.min_replicas.is_some());
-        let attempt = || self.attempt(claim, &ttl, &names);
+        let attempt = || self.attempt(claim, &ttl, &names, Some(stop));
         Ok(self.ledger.granted(self.channel.wait(&self.connection, channel, stop, is_dedicated, &attempt).await?))
     }
 

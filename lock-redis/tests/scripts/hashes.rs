@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 
-/// Hashes that are recognisably no locks.
+/// Hashes in no known format of a lock. The script refuses all, and the client waits for those with a ttl.
 pub(crate) const DATA: &[Sample] = &[
     lasting("plan=gold credit=250"),
     expiring("plan=gold credit=250"),
     expiring("plan=gold"),
+    expiring("owner=worker-7 count=1"),
+    expiring("page#=7"),
     lasting("total=3"),
     expiring("total=0"),
     expiring("item:1=2 item:2=1"),

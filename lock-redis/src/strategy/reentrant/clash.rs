@@ -1,6 +1,9 @@
 //! Recognises a hash of the application that has the name of a lock. `clash.lua` does the same for an acquisition.
 //!
-//! When in doubt, a hash counts as a held lock. It is data only if its first page of `HSCAN` has none of these fields:
+//! When in doubt, a hash counts as a held lock. It is data only if it is *unknown* and has no ttl. The script refuses
+//! every unknown hash, and the client then reads the ttl. So it can tell a waiter of the possible clash.
+//!
+//! A hash is unknown if its first page of `HSCAN` has none of these fields:
 //!
 //! | field | value | whose it is |
 //! | --- | --- | --- |
@@ -20,6 +23,12 @@ use crate::wire::request::typed;
 
 /// The fields of claims begin with this.
 pub(super) const CLAIM: &str = "claim:";
+
+/// Describes an unknown hash with a ttl to people. It shows no field, because that may be private data.
+pub(super) const UNKNOWN: &str = "a hash of another program (its lock, or data with the same name)";
+
+/// The reply to PTTL for a key without a ttl.
+pub(super) const NO_TTL: i64 = -1;
 
 /// How many bytes of a field and of its value the rules read.
 const EXAMINED: usize = 256;
@@ -60,11 +69,16 @@ pub(super) struct Page {
 impl Page {
     /// Whether the hash is clearly not a lock. `pttl` is the reply to PTTL, if there is one.
     pub(super) fn is_data(&self, pttl: Option<i64>) -> bool {
+        pttl == Some(NO_TTL) && self.is_unknown(pttl)
+    }
+
+    /// Whether the hash has no known format of a lock.
+    pub(super) fn is_unknown(&self, pttl: Option<i64>) -> bool {
         let has_digit = |text: &str| text.contains(|c: char| c.is_ascii_digit());
         let may_be_owner = |field: &str| {
             has_owner_id(field)
                 || (!self.is_whole && before_numbers(field).next().is_some())
-                || (self.fields.len() == 1 && (pttl != Some(-1) || has_digit(field)))
+                || (self.fields.len() == 1 && (pttl != Some(NO_TTL) || has_digit(field)))
         };
         let may_be_of_lock = |(field, value): &(Vec<u8>, Vec<u8>)| {
             let [field, value] = [field, value].map(|all| String::from_utf8_lossy(&all[..all.len().min(EXAMINED)]));
@@ -80,6 +94,11 @@ impl Page {
 /// Whether the text contains `<uuid>:<number>`.
 pub(super) fn has_owner_id(text: &str) -> bool {
     before_numbers(text).any(|id| id.matches('-').count() >= 4 && id.rsplit('-').take(4).all(is_hex))
+}
+
+/// Whether the acquire script has refused an unknown hash.
+pub(super) fn is_refusal(failure: &Failure) -> bool {
+    failure.refusal().is_some_and(|text| text.contains("This hash is not a lock"))
 }
 
 /// The error for a hash that is not a lock. It has the same words as the scripts' error, which the manual explains.

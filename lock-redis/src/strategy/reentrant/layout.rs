@@ -85,7 +85,7 @@ impl Reader {
             let remaining = remaining.ok();
             match read.page(page) {
                 Ok(page) if page.is_data(remaining) => return Err(clash::error("inspect", key)),
-                Ok(page) if page.is_whole => break (page, remaining, token, waiters),
+                Ok(page) if page.is_whole || page.is_unknown(remaining) => break (page, remaining, token, waiters),
                 Err(failure) if !self.gives_up_scan(read, &failure) => return Err(explain(failure)),
                 _ => read = Read::Whole,
             }
@@ -93,6 +93,10 @@ impl Reader {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let fields = page.fields.iter().map(|(field, value)| (text(field), text(value)));
         let mut inspection = inspection(fields, token.ok().flatten().map(FencingToken::new));
+        if page.is_unknown(remaining) {
+            (inspection.holder, inspection.fencing_token) = (None, None);
+            inspection.label = Some(clash::UNKNOWN.to_owned());
+        }
         // Waiters that poll cannot be counted.
         inspection.waiters = waiters.ok().filter(|_| channel.pushes()).map(|(_, waiters)| waiters);
         inspection.remaining = remaining.filter(|_| inspection.held).and_then(answer::remaining);
