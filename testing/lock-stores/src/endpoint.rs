@@ -39,6 +39,16 @@ pub enum RedisAccess {
     Direct,
     /// With a pool, and a connection for pub/sub.
     Pool,
+    /// With a pool whose own timeouts are the request timeout, instead of the short ones of the redis crate.
+    PatientPool {
+        /// Whether it has a connection for pub/sub.
+        has_pubsub: bool,
+    },
+    /// With a `ConnectionManager` whose own timeouts are the request timeout.
+    Manager {
+        /// Whether it passes its pushes on.
+        has_pushes: bool,
+    },
     /// To the master that the sentinels at these URLs name.
     Sentinel(Vec<String>, HashMap<u16, u16>),
     /// To a cluster.

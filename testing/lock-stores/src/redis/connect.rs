@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use deadpool_redis::{Config, Pool, PoolConfig, Runtime};
+use deadpool_redis::{Config, Manager, Pool, PoolConfig, Runtime};
 use lock_core::backend::Backend;
 use lock_core::{Effect, Error, ErrorKind, Result};
 use lock_naive::{BlindDelete, GetSet, NaiveOptions, SetnxExpire};
@@ -13,9 +13,13 @@ use lock_redis::{
 };
 use lock_redlock::{Redlock, RedlockOptions};
 use lock_testkit::RedisSentinel;
+use redis::aio::ConnectionManagerConfig;
+use redis::{AsyncConnectionConfig, RedisError};
 
 use crate::endpoint::{Endpoint, RedisAccess};
 use crate::kind::Kind;
+
+const POOL_SIZE: usize = 16;
 
 pub(super) async fn backend(kind: Kind, at: &Endpoint) -> Result<Arc<dyn Backend>> {
     Ok(match kind {
@@ -41,10 +45,8 @@ pub(super) async fn backend(kind: Kind, at: &Endpoint) -> Result<Arc<dyn Backend
 ///
 /// `InvalidInput` if the address is not valid.
 pub(super) fn pool(url: &str) -> Result<Pool> {
-    const SIZE: usize = 16;
-
     let mut config = Config::from_url(url);
-    config.pool = Some(PoolConfig::new(SIZE));
+    config.pool = Some(PoolConfig::new(POOL_SIZE));
     config.create_pool(Some(Runtime::Tokio1)).map_err(|error| {
         let message = format!("cannot create a pool for this URL: {error}");
         Error::new(ErrorKind::InvalidInput, Effect::None, "redis-token-watch", "connect", message)
@@ -67,11 +69,46 @@ pub async fn connection(at: &Endpoint) -> Result<Connection> {
             let connection = Connection::from_pool(pool(at.url())?, options()).await?;
             Ok(connection.with_pubsub(redis::Client::open(at.url()).expect("the pool has accepted the URL")))
         }
+        RedisAccess::PatientPool { has_pubsub } => over_patient_pool(at, has_pubsub, options()).await,
+        RedisAccess::Manager { has_pushes } => over_manager(at, has_pushes, options()).await,
         RedisAccess::Sentinel(sentinels, ports) => {
             Connection::connect_sentinel(sentinels, &format!("redis://{}", RedisSentinel::NAME), through(ports)).await
         }
         RedisAccess::Cluster(ports) => Connection::connect_cluster(&at.urls, through(ports)).await,
     }
+}
+
+async fn over_patient_pool(at: &Endpoint, has_pubsub: bool, options: ConnectionOptions) -> Result<Connection> {
+    let (client, limit) = (client(at.url())?, Some(at.request_limit));
+    let config = AsyncConnectionConfig::new().set_connection_timeout(limit).set_response_timeout(limit);
+    let manager = Manager::new_with_config(at.url(), config).expect("the client has accepted the URL");
+    let pool = Pool::builder(manager).max_size(POOL_SIZE).runtime(Runtime::Tokio1).build().expect("it has a runtime");
+    let connection = Connection::from_pool(pool, options).await?;
+    Ok(if has_pubsub { connection.with_pubsub(client) } else { connection })
+}
+
+async fn over_manager(at: &Endpoint, has_pushes: bool, options: ConnectionOptions) -> Result<Connection> {
+    let limit = Some(at.request_limit);
+    let config = ConnectionManagerConfig::new().set_connection_timeout(limit).set_response_timeout(limit);
+    // By default its pauses grow to seconds, which prolongs each outage.
+    let config = config.set_max_delay(Duration::from_millis(200));
+    let unavailable = |error| cannot_connect(ErrorKind::Unavailable, &error);
+    if !has_pushes {
+        let manager = client(at.url())?.get_connection_manager_with_config(config).await.map_err(unavailable)?;
+        return Connection::from_manager(manager, options).await;
+    }
+    let (sender, pushes) = tokio::sync::mpsc::unbounded_channel();
+    let client = client(&format!("{}?protocol=resp3", at.url()))?;
+    let manager = client.get_connection_manager_with_config(config.set_push_sender(sender)).await;
+    Connection::from_manager_with_pushes(manager.map_err(unavailable)?, pushes, options).await
+}
+
+fn client(url: &str) -> Result<redis::Client> {
+    redis::Client::open(url).map_err(|error| cannot_connect(ErrorKind::InvalidInput, &error))
+}
+
+fn cannot_connect(kind: ErrorKind, error: &RedisError) -> Error {
+    Error::new(kind, Effect::None, "redis", "connect", error.to_string())
 }
 
 /// How long to wait until the replicas confirm a lock.
