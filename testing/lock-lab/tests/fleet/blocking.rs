@@ -14,6 +14,7 @@ use lock_testkit::support::soon;
 use crate::block_on;
 use crate::pace::judged;
 use crate::store::{Servers, fresh_key};
+use crate::way::Way;
 
 /// The shortest that etcd grants.
 const TTL: Duration = Duration::from_secs(1);
@@ -84,6 +85,7 @@ fn connect(servers: &Servers) -> Result<Locks> {
     let urls = servers.deployment.urls();
     let url = &urls[0];
     match servers.kind {
+        _ if servers.way != Way::Direct => Locks::connect(servers.client().backend()),
         Kind::Local => Locks::connect(lock_local::Local::open(url)),
         Kind::Token => Locks::connect(lock_redis::Token::connect(url)),
         Kind::Reentrant => Locks::connect(lock_redis::Reentrant::connect(url)),

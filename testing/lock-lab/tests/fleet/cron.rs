@@ -12,11 +12,13 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::machine::work;
 use self::machine::{Mishap, Step};
+use crate::neighbour;
 use crate::store::{Client, Servers};
 use crate::worker::Fleet;
 
 pub(crate) const ROLE: &str = "--cron";
 
+const KEY: &str = "job";
 const RUNS: u32 = 200;
 const INTERVAL: Duration = Duration::from_millis(50);
 /// How many milliseconds each wall clock is behind the first. Two machines race, and the last is 60 runs late. All are
@@ -52,6 +54,7 @@ struct Report {
 }
 
 pub(crate) fn test(servers: &Servers, method: Method) -> Result<(), Failure> {
+    let _neighbour = neighbour::compete_for(&servers.client(), &[KEY])?;
     let (reports, kills) = play(servers, method)?;
     let count = |wanted: Step| reports.iter().filter(|report| report.step == wanted).count();
     let (mut happened, mut repeated, mut done_twice) = (0, 0, 0);

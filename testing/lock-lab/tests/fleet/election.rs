@@ -16,6 +16,7 @@ use lock_testkit::tier::quick_or_full;
 use lock_testkit::{Process, TempFolder};
 use serde::{Deserialize, Serialize};
 
+use crate::neighbour;
 use crate::pace::judged;
 use crate::store::{Client, Servers};
 use crate::worker::{Fleet, report};
@@ -64,7 +65,7 @@ struct Election {
     fleet: Fleet<Event>,
     setups: Vec<Setup>,
     processes: Vec<Process>,
-    proxies: Vec<Proxy>,
+    proxies: Vec<Vec<Proxy>>,
     slots: Vec<Slot>,
 }
 
@@ -72,13 +73,13 @@ struct Election {
 pub(crate) fn test(servers: &Servers) -> Result<(), Failure> {
     let rounds = env::var("HASP_ROUNDS").map_or_else(|_| Ok(quick_or_full(1, 2)), |rounds| rounds.parse())?;
     let folder = TempFolder::new("hasp-fleet-")?;
+    let _neighbour = neighbour::compete_for(&servers.client(), &[KEY])?;
     let resign = folder.path().join("resign");
     let (clocks, fleet) = (Clocks::start()?, Fleet::new(ROLE)?);
     let mut election = Election { fleet, setups: vec![], processes: vec![], proxies: vec![], slots: vec![] };
     for candidate in 0..CANDIDATES {
         let proxies = servers.deployment.proxies()?;
-        let client =
-            Client { urls: servers.deployment.urls_through(&proxies), limit: REQUEST_LIMIT, ..servers.client() };
+        let client = Client { limit: REQUEST_LIMIT, ..servers.client_through(&proxies) };
         let slot = clocks.slot()?;
         slot.step_wall_back(HOUR * 2)?;
         slot.step_wall_forward(HOUR * u32::try_from(candidate)?)?;
@@ -86,7 +87,7 @@ pub(crate) fn test(servers: &Servers) -> Result<(), Failure> {
         election.processes.push(election.fleet.start(&setup, Some(&slot))?);
         election.slots.push(slot);
         election.setups.push(setup);
-        election.proxies.extend(proxies);
+        election.proxies.push(proxies);
     }
 
     let cuts = [Cut::BlackHole, Cut::Refusal];
@@ -138,12 +139,12 @@ impl Election {
                 self.processes[leader] = self.fleet.start(&self.setups[leader], Some(&self.slots[leader]))?;
             }
             Fault::Stop => self.processes[leader].stop()?,
-            Fault::CutOffLeader(cut) => cut.begin(&self.proxies[leader]),
+            Fault::CutOffLeader(cut) => self.proxies[leader].iter().for_each(|proxy| cut.begin(proxy)),
             Fault::CutOffAll(cut) => {
-                self.proxies.iter().for_each(|proxy| cut.begin(proxy));
+                self.proxies.iter().flatten().for_each(|proxy| cut.begin(proxy));
                 thread::sleep(OUTAGE);
                 (since, token) = (self.now()?, last_term(self.fleet.reports()).and_then(|term| term.token));
-                self.proxies.iter().try_for_each(|proxy| cut.end(proxy))?;
+                self.proxies.iter().flatten().try_for_each(|proxy| cut.end(proxy))?;
             }
         }
         let next = self.fleet.wait_for(&format!("another term begins after {fault:?}"), |events| {
@@ -151,7 +152,7 @@ impl Election {
         });
         match fault {
             Fault::Stop => self.processes[leader].cont()?,
-            Fault::CutOffLeader(cut) => cut.end(&self.proxies[leader])?,
+            Fault::CutOffLeader(cut) => self.proxies[leader].iter().try_for_each(|proxy| cut.end(proxy))?,
             Fault::Kill | Fault::CutOffAll(_) => {}
         }
         if !matches!(fault, Fault::Kill) {

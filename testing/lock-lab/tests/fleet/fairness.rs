@@ -7,12 +7,14 @@ use std::time::{Duration, Instant};
 use futures_util::future::{try_join, try_join_all};
 use lock_core::{ErrorKind, Lock, Result};
 use lock_stores::Failure;
+use lock_stores::kind::Store;
 use lock_testkit::fault::Direction;
 use lock_testkit::support::{TEST_LIMIT, soon};
 use tokio::time::{sleep, timeout};
 
-use crate::block_on;
-use crate::store::{Client, Servers, fresh_key, patient};
+use crate::store::{Servers, fresh_key, patient};
+use crate::waiters::{GAP, LONG_TURN};
+use crate::{block_on, neighbour};
 
 /// Long enough that the waiter hardly ever finds the lock free by chance.
 const TURN: Duration = Duration::from_millis(250);
@@ -22,11 +24,8 @@ const DISTANCE: Duration = Duration::from_millis(30);
 
 pub(crate) fn test(servers: &Servers) -> Result<(), Failure> {
     let (key, proxies) = (fresh_key(), servers.deployment.proxies()?);
-    let clients = [
-        servers.client(),
-        servers.client(),
-        Client { urls: servers.deployment.urls_through(&proxies), ..servers.client() },
-    ];
+    let _neighbour = neighbour::compete_for(&servers.client(), &[&key])?;
+    let clients = [servers.client(), servers.client(), servers.client_through(&proxies)];
     block_on(async {
         let locks =
             try_join_all(clients.iter().map(async |client| client.connect(patient()).await?.lock(&key))).await?;
@@ -36,7 +35,10 @@ pub(crate) fn test(servers: &Servers) -> Result<(), Failure> {
             failed = keep_trying(first) => match failed? {},
             told = soon(until_told_of_other_turns(distant)) => told?,
         }
-        soon(until_stepping_back(first, distant)).await?;
+        // `promises.rs` has a stricter test for Redis.
+        if servers.kind.store() != Store::Redis {
+            soon(until_stepping_back(first, distant)).await?;
+        }
         let wait = async {
             sleep(TURN).await;
             distant.run_within(TEST_LIMIT, async |_| ()).await
@@ -68,9 +70,6 @@ async fn keep_waiting(lock: &Lock) -> Result<Infallible> {
 /// After a turn that is longer than a period, the lock stays free for a waiter that has stopped. On a busy machine,
 /// that waiter may not have shown itself in time.
 async fn until_stepping_back(busy: &Lock, stopped: &Lock) -> Result<()> {
-    const LONG_TURN: Duration = Duration::from_millis(1_900);
-    const GAP: Duration = Duration::from_millis(80);
-
     loop {
         let guard = busy.acquire().await?;
         let mut waiting = pin!(stopped.acquire());

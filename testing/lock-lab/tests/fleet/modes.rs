@@ -6,17 +6,17 @@ mod holder;
 mod play;
 mod upsets;
 
-use std::sync::{Arc, OnceLock};
-
 use libtest_mimic::Trial;
 use lock_clock::Slot;
 use lock_core::Mode;
 use lock_stores::Failure;
 use lock_stores::kind::Kind;
 use lock_testkit::history::{Anomaly, Event};
+use lock_testkit::tier::is_full;
 
 pub(crate) use self::holder::hold;
-use crate::store::{Servers, Way, strategy};
+use crate::store::{Common, Servers, strategy};
+use crate::way::Way;
 
 pub(crate) const ROLE: &str = "--hold";
 
@@ -45,7 +45,7 @@ enum Test {
     Alone(fn(Stage) -> Result<(), Failure>),
 }
 
-pub(crate) fn trials() -> Vec<Trial> {
+pub(crate) fn trials(common: &mut Common) -> Vec<Trial> {
     use Test::{Alone, Beside};
 
     let tests: [(&str, &[Stage], Test); 13] = [
@@ -64,12 +64,15 @@ pub(crate) fn trials() -> Vec<Trial> {
         ("a_writer_follows_a_crowd_of_readers", ALL, Beside(crowds::many_readers)),
     ];
     let mut trials = Vec::new();
-    let common: Vec<_> = ALL.iter().map(|stage| (stage, Arc::new(OnceLock::new()))).collect();
     for (name, stages, test) in tests {
-        for (&stage, servers) in common.iter().filter(|(stage, _)| stages.contains(stage)).cloned() {
-            let start = move || stage.start(None).map_err(|error| error.to_string());
+        // The full tier adds the other ways to Redis.
+        let kinds = [Kind::Fair, Kind::Token].into_iter().filter(|kind| stages.contains(&Stage(*kind, Way::Direct)));
+        let others = kinds.flat_map(|kind| Way::of(kind).map(move |way| Stage(kind, way)));
+        let others = others.filter(|stage| is_full() && matches!(test, Beside(_)) && !stages.contains(stage));
+        for stage in stages.iter().copied().chain(others) {
+            let servers = common.servers(stage.0, stage.1);
             trials.push(Trial::test(format!("modes::{name}::{}", stage.name()), move || match test {
-                Beside(test) => Ok(test(stage, servers.get_or_init(start).as_ref()?)?),
+                Beside(test) => Ok(test(stage, &servers()?)?),
                 Alone(test) => Ok(test(stage)?),
             }));
         }
@@ -79,12 +82,7 @@ pub(crate) fn trials() -> Vec<Trial> {
 
 impl Stage {
     fn name(self) -> String {
-        let way = match self.1 {
-            Way::Direct => "",
-            Way::Cluster => "-cluster",
-            Way::Pooler => "-pooler",
-        };
-        format!("{}{way}", strategy(self.0).name())
+        format!("{}{}", strategy(self.0).name(), self.1.suffix())
     }
 
     fn start(self, slot: Option<&Slot>) -> Result<Servers, Failure> {
@@ -93,7 +91,7 @@ impl Stage {
 
     /// Only a store whose writers queue has shared locks.
     fn has_queue(self) -> bool {
-        WITH_READERS.contains(&self)
+        self.0 == Kind::Fair || WITH_READERS.contains(&self)
     }
 
     fn reader(self) -> Mode {

@@ -10,7 +10,7 @@ use lock_testkit::fault::Direction;
 use lock_testkit::support::soon;
 
 use crate::block_on;
-use crate::store::{Client, Servers, patient};
+use crate::store::{Servers, fresh_key, patient};
 
 const CLIENTS: usize = 5;
 const IDS: usize = 20;
@@ -22,13 +22,13 @@ pub(crate) fn race(servers: &Servers) -> Result<(), Failure> {
         let far = proxies.iter().enumerate().filter(|(node, _)| *node != client % proxies.len());
         far.for_each(|(_, proxy)| proxy.set_delay(Direction::ToServer, Duration::from_millis(20)));
     }
-    let through = |proxies: &Vec<_>| Client { urls: servers.deployment.urls_through(proxies), ..servers.client() };
-    let clients: Vec<_> = proxies.iter().map(through).collect();
+    let clients: Vec<_> = proxies.iter().map(|proxies| servers.client_through(proxies)).collect();
+    let key = fresh_key();
     block_on(async {
         let all = try_join_all(clients.iter().map(|client| client.connect(patient()))).await?;
         for id in 0..IDS {
             let bodies = Cell::new(0);
-            let call = async |locks| once(locks, id)?.at_most_once(async || bodies.set(bodies.get() + 1)).await;
+            let call = async |locks| once(locks, &key, id)?.at_most_once(async || bodies.set(bodies.get() + 1)).await;
             let runs = try_join_all(all.iter().map(call)).await?;
             let skips = runs.into_iter().filter(|run| *run == Run::Skipped).count();
             assert_eq!((bodies.get(), skips), (1, CLIENTS - 1), "the bodies and skips of the run {id}");
@@ -38,7 +38,7 @@ pub(crate) fn race(servers: &Servers) -> Result<(), Failure> {
 
         let late = servers.client().connect(patient()).await?;
         for id in 0..IDS {
-            assert_eq!(once(&late, id)?.at_most_once(async || ()).await?, Run::Skipped, "the run {id}");
+            assert_eq!(once(&late, &key, id)?.at_most_once(async || ()).await?, Run::Skipped, "the run {id}");
         }
         Ok(late.shutdown().await?)
     })
@@ -56,15 +56,16 @@ pub(crate) fn unsupported(servers: &Servers) -> Result<(), Failure> {
         let connected = servers.client().connect(patient()).await?;
         // Each method gets a `Lazy` that has not connected yet.
         for (most, least) in [(connected.clone(), connected), (lazy(), lazy())] {
-            let error = once(&most, 0)?.at_most_once(async || panic!("the body runs")).await.map(|_: Run<()>| ());
+            let error =
+                once(&most, "job", 0)?.at_most_once(async || panic!("the body runs")).await.map(|_: Run<()>| ());
             assert_eq!(error.map_err(|error| error.kind()), Err(ErrorKind::Unsupported));
-            let error = once(&least, 0)?.at_least_once::<_, (), ()>(async |_| panic!("the body runs")).await;
+            let error = once(&least, "job", 0)?.at_least_once::<_, (), ()>(async |_| panic!("the body runs")).await;
             assert_eq!(error.map_err(|error| error.kind()), Err(ErrorKind::Unsupported));
         }
         Ok(())
     }))
 }
 
-fn once(locks: &Locks, id: usize) -> Result<Once> {
-    locks.lock("job")?.once(id.to_string(), Duration::from_secs(600))
+fn once(locks: &Locks, key: &str, id: usize) -> Result<Once> {
+    locks.lock(key)?.once(id.to_string(), Duration::from_secs(600))
 }

@@ -17,6 +17,7 @@ use crate::block_on;
 use crate::blocking::PANICS_OF_THREAD;
 use crate::pace::judged;
 use crate::store::{Client, Servers, fresh_key, patient};
+use crate::way::Promise;
 
 /// The default of most stores. A stuck connection is replaced after this time.
 const REQUEST_LIMIT: Duration = Duration::from_secs(1);
@@ -34,10 +35,14 @@ enum Block {
     AllWorkers,
 }
 
-/// These share their servers, which take longer to start than the second test takes.
 pub(crate) fn test(servers: &Servers) -> Result<(), Failure> {
     let client = &Client { limit: REQUEST_LIMIT, ..servers.client() };
     judged(servers, REQUEST_LIMIT / 2, || {
+        if !client.way.promises(Promise::Renewal) {
+            // Only this block is certain to stall the program's own connection, which Hasp cannot replace.
+            let error = is_renewed(client, Block::AllWorkers).expect_err("the manual says that the lease is lost");
+            return if error.to_string().contains("the lock is lost") { Ok(()) } else { Err(error) };
+        }
         thread::scope(|scope| {
             let blocks = [Block::AtOnce, Block::AfterAwait, Block::DuringRequest, Block::AllWorkers];
             let holders = blocks.map(|block| scope.spawn(move || is_renewed(client, block)));

@@ -12,6 +12,7 @@ use lock_testkit::TempFolder;
 use lock_testkit::tier::quick_or_full;
 use serde::{Deserialize, Serialize};
 
+use crate::neighbour;
 use crate::store::{Client, Servers, patient};
 use crate::worker::{Fleet, report};
 
@@ -39,6 +40,7 @@ pub(crate) fn test(servers: &Servers) -> Result<(), Failure> {
         env::var("HASP_TRANSFERS").map_or_else(|_| Ok(quick_or_full(200, 2_000)), |count| count.parse())?;
     let (folder, transfers) = (TempFolder::new("hasp-fleet-")?, wanted.div_ceil(PROCESSES * TASKS));
     let setup = Setup { client: servers.client(), balances: folder.path().join("balances"), transfers };
+    let _neighbour = neighbour::compete_for(&setup.client, &[0, ACCOUNTS / 2].map(key))?;
     fs::write(&setup.balances, [0; ACCOUNTS * size_of::<i64>()])?;
     let (mut fleet, started) = (Fleet::<Transfer>::new(ROLE)?, Moment::now());
     let workers = (0..PROCESSES).map(|_| fleet.start(&setup, None)).collect::<Result<_, _>>()?;
@@ -78,7 +80,7 @@ async fn transfer(locks: &Locks, file: &File) -> Result<(), Failure> {
     let mut changes: Transfer = accounts[1..fastrand::usize(2..=3)].iter().map(|to| (*to, amount())).collect();
     changes.push((accounts[0], -changes.iter().map(|(_, amount)| amount).sum::<i64>()));
 
-    let keys = changes.iter().map(|(account, _)| locks.lock(format!("account/{account}")));
+    let keys = changes.iter().map(|(account, _)| locks.lock(key(*account)));
     let set = locks.all(keys.collect::<Result<Vec<_>, _>>()?)?;
     let booking = set.run(async |held| {
         let before = changes.iter().map(|(account, _)| read(file, *account)).collect::<Result<Vec<_>, _>>()?;
@@ -94,6 +96,10 @@ async fn transfer(locks: &Locks, file: &File) -> Result<(), Failure> {
     booking.await??;
     report(&changes);
     Ok(())
+}
+
+fn key(account: usize) -> String {
+    format!("account/{account}")
 }
 
 fn amount() -> i64 {

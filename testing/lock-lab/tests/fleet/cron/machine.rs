@@ -9,7 +9,7 @@ use lock_stores::Failure;
 use nix::sys::signal::{Signal, raise};
 use serde::{Deserialize, Serialize};
 
-use super::{INTERVAL, Method, RUNS, Report, Setup};
+use super::{INTERVAL, KEY, Method, RUNS, Report, Setup};
 use crate::worker::report;
 
 /// The shortest that etcd grants. A machine that is killed inside a run holds up the others for so long.
@@ -70,7 +70,7 @@ pub(crate) async fn work(setup: Setup) -> Result<(), Failure> {
     for run in setup.next..RUNS {
         let scheduled = setup.epoch + INTERVAL * run;
         tokio::time::sleep(scheduled.saturating_sub(wall_clock())).await;
-        Job { setup: &setup, run }.call(&locks.lock("job")?.once(scheduled.as_millis().to_string(), KEEP)?).await?;
+        Job { setup: &setup, run }.call(&locks.lock(KEY)?.once(scheduled.as_millis().to_string(), KEEP)?).await?;
     }
     // So the test knows that a machine which has ended was killed.
     future::pending().await

@@ -15,6 +15,7 @@ use lock_testkit::history::{Event, Op, Phase};
 
 use super::holder::{Order, Setup};
 use super::{ROLE, Stage, assert_safe};
+use crate::neighbour;
 use crate::store::{Client, LONG_LEASE, fresh_key, patient};
 use crate::worker::Fleet;
 
@@ -38,6 +39,7 @@ impl Play {
         steps: impl FnOnce(&mut Self) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         let mut play = Self::new(stage, client)?;
+        let _neighbour = neighbour::compete_for(&play.client, &[&play.key])?;
         let result = steps(&mut play);
         assert_safe(&play.end());
         result

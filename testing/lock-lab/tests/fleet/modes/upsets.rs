@@ -26,7 +26,7 @@ pub(super) fn restart(stage: Stage) -> Result<(), Failure> {
     // A server that is still starting may accept a client and never answer it. With the long sessions of these tests,
     // that client would wait for most of a minute.
     let proxies = servers.deployment.proxies()?;
-    survive(stage, Client { urls: servers.deployment.urls_through(&proxies), ..servers.client() }, [None; 4], |key| {
+    survive(stage, servers.client_through(&proxies), [None; 4], |key| {
         proxies[0].refuse_connections();
         servers.restart(key)?;
         Ok(proxies[0].accept_connections()?)
