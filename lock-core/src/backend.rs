@@ -69,6 +69,7 @@ pub(crate) use self::grant::Waiters;
 pub use self::grant::{Grant, LossSignal, Renew, Renewal};
 pub use self::guarantees::{Exclusion, Expiry, Fencing, Guarantees, NodeFailure, OwnerCheck, WakeUp};
 pub use self::request_limit::RequestLimit;
+pub(crate) use self::stop::Blocker;
 pub use self::stop::Stop;
 pub use self::task::MovableTask;
 pub use self::timeout::{Elapsed, timeout};

@@ -19,7 +19,7 @@ struct Signals {
 /// What the driver and a waiting call tell each other.
 #[derive(Debug, Default)]
 pub(crate) struct Notes {
-    pub(crate) blocker: Option<String>,
+    pub(crate) blocker: Option<Blocker>,
     holder: Option<FencingToken>,
     /// When the call has last seen the lock change hands.
     pub(crate) changed_hands_at: Option<Moment>,
@@ -27,6 +27,13 @@ pub(crate) struct Notes {
     pub(crate) step_back: Option<Box<StepBack>>,
     /// When the call, while it stepped back, found that no other client had taken the lock for a whole gap.
     pub(crate) unwanted_at: Option<Moment>,
+}
+
+/// What keeps a lock busy, other than an ordinary holder.
+#[derive(Clone, Debug)]
+pub(crate) enum Blocker {
+    BeyondLease(String),
+    Clash(&'static str),
 }
 
 impl Stop {
@@ -72,7 +79,13 @@ impl Stop {
     /// [`Inspection::blocked_by`](super::Inspection::blocked_by), or `None` if that has ended. If the waiter times out,
     /// its error names the blocker.
     pub fn report_blocker(&self, blocker: Option<String>) {
-        self.notes().blocker = blocker;
+        self.notes().blocker = blocker.map(Blocker::BeyondLease);
+    }
+
+    /// Reports an `entry` under the lock's name that may not be a lock, or `None` if it is gone. If the waiter times
+    /// out, its error has this description.
+    pub fn report_clash(&self, entry: Option<&'static str>) {
+        self.notes().blocker = entry.map(Blocker::Clash);
     }
 
     /// Reports the token of the holder that an attempt has found. Returns whether the lock has changed hands during

@@ -16,7 +16,7 @@ use self::key_queue::{Contender, KeyQueue, WaiterState};
 pub(super) use self::key_queue::{Delay, Outage};
 use super::HeldLease;
 use super::fairness::Allowance;
-use crate::backend::Stop;
+use crate::backend::{Blocker, Stop};
 use crate::{Error, LockKey, Mode, Moment};
 
 /// One queue per key that a task of this process wants or holds. Other keys use no memory.
@@ -46,7 +46,7 @@ impl LocalQueue {
     }
 
     /// Returns what the backend has named as the reason why the tasks that want `key` must wait.
-    pub(super) fn blocker(&self, key: &LockKey) -> Option<String> {
+    pub(super) fn blocker(&self, key: &LockKey) -> Option<Blocker> {
         self.by_key().get(key)?.blocker()
     }
 

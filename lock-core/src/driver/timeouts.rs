@@ -2,6 +2,7 @@ use std::time::Duration;
 
 use super::queue::{Delay, Outage};
 use super::{Driver, nested};
+use crate::backend::Blocker;
 use crate::clock::sleep_until;
 use crate::{Advice, Effect, Error, ErrorKind, LockKey, Mode, Moment, Remedy};
 
@@ -101,9 +102,14 @@ fn outage_timeout(driver: &Driver) -> Duration {
 /// Returns the error for a lock that was busy throughout `limit`, or at the only attempt if `limit` is zero.
 pub(super) fn timed_out(driver: &Driver, key: &LockKey, mode: Mode, limit: Duration) -> Error {
     let has_changed_hands = driver.queue.changed_hands_at(key) > Some(Moment::now().saturating_sub(limit));
+    let blocker = driver.queue.blocker(key);
     let message = if let Some(message) = nested::explain_timeout(driver, key, mode, limit, has_changed_hands) {
         message
-    } else if let Some(blocker) = driver.queue.blocker(key) {
+    } else if let Some(Blocker::Clash(entry)) = blocker {
+        format!(
+            "the lock was not free within {limit:?}, because its key holds {entry}; wait longer or use another name"
+        )
+    } else if let Some(Blocker::BeyondLease(blocker)) = blocker {
         let problem = format!("the lock was not free within {limit:?}, because {blocker} blocks it beyond its lease");
         let advice = Advice::about(Remedy::ForcedRelease, "try again later, or end that with {`force_release`}");
         return driver.error(ErrorKind::TimedOut, "acquire", problem).with_key(key).with_advice(advice);

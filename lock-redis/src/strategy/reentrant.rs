@@ -59,7 +59,7 @@ impl Reentrant {
         };
         let is_unknown = answer.as_ref().is_err_and(clash::is_refusal);
         if let Some(stop) = stop.filter(|stop| is_unknown || stop.is_waiting()) {
-            stop.report_blocker(is_unknown.then(|| clash::UNKNOWN.to_owned()));
+            stop.report_clash(is_unknown.then_some(clash::UNKNOWN));
         }
         if is_unknown {
             return Box::pin(self.busy_if_expiring(&claim.key)).await;

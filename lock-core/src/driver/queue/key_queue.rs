@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use tokio::sync::Notify;
 
 use super::turns::SharedTurns;
-use crate::backend::Stop;
+use crate::backend::{Blocker, Stop};
 use crate::driver::HeldLease;
 use crate::driver::fairness::Allowance;
 use crate::{Error, Mode, Moment};
@@ -262,7 +262,7 @@ impl KeyQueue {
         self.note_answer();
     }
 
-    pub(super) fn blocker(&self) -> Option<String> {
+    pub(super) fn blocker(&self) -> Option<Blocker> {
         self.contention.as_ref()?.contender.as_ref()?.notes().blocker.clone()
     }
 
