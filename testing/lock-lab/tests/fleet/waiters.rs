@@ -23,7 +23,7 @@ pub(crate) async fn meanwhile<T>(endless: impl Future<Output: Debug>, step: impl
 }
 
 /// Waits until the lock's count of waiters meets the condition.
-pub(crate) async fn until_counted(observer: &Locks, key: &str, condition: impl Fn(Option<u64>) -> bool) {
+pub(crate) async fn until_counted(observer: &Locks, key: &str, condition: impl Fn(Option<u64>) -> bool + Send + Sync) {
     let key = LockKey::new(key).expect("the key is valid");
     let is_met = async || condition(observer.backend().inspect(&key).await.expect("the store answers").waiters);
     eventually("the count of the waiters is as expected", is_met).await;
