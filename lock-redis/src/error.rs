@@ -8,7 +8,7 @@ use std::time::Duration;
 use lock_core::{Advice, Effect, Error, ErrorKind, Login, Remedy};
 use redis::RedisError;
 
-pub(crate) use self::reply::{blames_server, is_about_key, is_acceptable, is_in_script, server_code};
+pub(crate) use self::reply::{UNKNOWN_HASH, blames_server, is_about_key, is_acceptable, is_in_script, server_code};
 use self::reply::{diagnose_code, is_unknown_command};
 
 /// Why a request failed, and at which server. The operation that sent the request is added later, by [`explain`].

@@ -4,6 +4,9 @@ use lock_core::cli::NO_DANGER;
 use lock_core::{Advice, Error, ErrorKind, Remedy};
 use redis::RedisError;
 
+/// The code with which `reentrant/acquire.lua` refuses a hash that has no known format of a lock.
+pub(crate) const UNKNOWN_HASH: &str = "UNKNOWNHASH";
+
 /// The kind and the advice for an error reply, by its first word.
 pub(super) fn diagnose_code(code: &str, detail: &str) -> (ErrorKind, Advice) {
     const REPLICA: (ErrorKind, &str) = (ErrorKind::Unavailable, "it is a replica, so connect to the master");
@@ -41,7 +44,7 @@ pub(super) fn diagnose_code(code: &str, detail: &str) -> (ErrorKind, Advice) {
         "MISCONF" => (ErrorKind::Rejected, "it cannot save to its disk and refuses writes, see its log"),
         "NOPERM" => (ErrorKind::Rejected, "grant the user the missing permission (docs/operating.md lists them all)"),
         "NOAUTH" | "WRONGPASS" => return about(ErrorKind::Rejected, Remedy::Login, "check user and password"),
-        "WRONGTYPE" => (
+        "WRONGTYPE" | UNKNOWN_HASH => (
             ErrorKind::Rejected,
             "the key holds data of another program, so use another name or prefix, or delete that key",
         ),
@@ -70,7 +73,10 @@ pub(super) fn diagnose_code(code: &str, detail: &str) -> (ErrorKind, Advice) {
 /// cause except the user's permissions, and the command, script or key of the request.
 pub(crate) fn blames_server(error: &RedisError) -> bool {
     match server_code(error) {
-        None | Some("NOPERM" | "NOSCRIPT" | "WRONGTYPE" | "MOVED" | "ASK" | "TRYAGAIN" | "CROSSSLOT") => false,
+        None
+        | Some("NOPERM" | "NOSCRIPT" | "WRONGTYPE" | UNKNOWN_HASH | "MOVED" | "ASK" | "TRYAGAIN" | "CROSSSLOT") => {
+            false
+        }
         Some(_) => !error.detail().is_some_and(is_unknown_command),
     }
 }

@@ -148,10 +148,10 @@ fn an_acquisition_refuses_a_hash_that_is_recognisably_no_lock() {
         for sample in samples {
             let end = if sample.has_ttl { data.now() + 10 } else { NO_END };
             data.keys.insert(LOCK.into(), (Value::Hash(sample.fields()), end));
-            server.compare(&mut data, &request, |data| if is_data { "WRONGTYPE".into() } else { busy(data) });
+            server.compare(&mut data, &request, |data| if is_data { "UNKNOWNHASH".into() } else { busy(data) });
         }
     }
-    server.compare(&mut data, &request.refusing(&["acl_check_cmd"]), |_| "WRONGTYPE".into());
+    server.compare(&mut data, &request.refusing(&["acl_check_cmd"]), |_| "UNKNOWNHASH".into());
     server.compare(&mut data, &request.refusing(&["acl_check_cmd", "HSCAN"]), |data| busy(data));
     let without_permission = server.run(&data, &request.refusing(&["HSCAN"]));
     assert_eq!((without_permission.answer, without_permission.commands.len()), (busy(&data), 2));

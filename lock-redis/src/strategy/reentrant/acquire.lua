@@ -29,7 +29,7 @@ end
 local count, is_counted = unpack(redis.call('HMGET', lock, owner, claim))
 if not count then
   -- Added: other data with this name is an error (`clash.lua`), because a waiter could wait for ever (S10).
-  if is_data(lock, remaining >= 0) then return redis.error_reply('WRONGTYPE This hash is not a lock') end
+  if is_data(lock, remaining >= 0) then return redis.error_reply('UNKNOWNHASH This hash may not be a lock') end
   if remaining < 0 then return 0 end
   return -math.max(remaining, 1)
 end

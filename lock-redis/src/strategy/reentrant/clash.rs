@@ -18,7 +18,7 @@ use lock_core::{Effect, Error, ErrorKind, LockKey};
 use redis::{Cmd, RedisResult, Value};
 
 use super::NAME;
-use crate::error::Failure;
+use crate::error::{Failure, UNKNOWN_HASH};
 use crate::wire::request::typed;
 
 /// The fields of claims begin with this.
@@ -98,10 +98,10 @@ pub(super) fn has_owner_id(text: &str) -> bool {
 
 /// Whether the acquire script has refused an unknown hash.
 pub(super) fn is_refusal(failure: &Failure) -> bool {
-    failure.refusal().is_some_and(|text| text.contains("This hash is not a lock"))
+    failure.is_server_code(UNKNOWN_HASH)
 }
 
-/// The error for a hash that is not a lock. It has the same words as the scripts' error, which the manual explains.
+/// The error for a hash that is not a lock. It has the same words as that of `force_release.lua`.
 pub(super) fn error(operation: &'static str, key: &LockKey) -> Error {
     let message = "WRONGTYPE This hash is not a lock; the key holds data of another program, so use another name";
     Error::new(ErrorKind::Rejected, Effect::None, NAME, operation, message).with_key(key)
