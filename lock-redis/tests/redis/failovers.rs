@@ -38,7 +38,7 @@ async fn strategies(connection: &Connection) -> [Arc<dyn Backend>; 3] {
 }
 
 /// Makes sentinels name a master. They send no message, and leave the old master as it is.
-fn name_master(sentinels: &[RedisServer], master: &RedisServer) {
+pub(crate) fn name_master(sentinels: &[RedisServer], master: &RedisServer) {
     for sentinel in sentinels {
         sentinel.command::<()>(&["SENTINEL", "REMOVE", NAME]).unwrap();
         sentinel.command::<()>(&["SENTINEL", "MONITOR", NAME, "127.0.0.1", &master.port().to_string(), "1"]).unwrap();

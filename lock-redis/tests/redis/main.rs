@@ -41,6 +41,7 @@ mod scale;
 mod secrets;
 mod secured;
 mod sentinel;
+mod sentinels_down;
 mod server;
 mod shards;
 mod start;

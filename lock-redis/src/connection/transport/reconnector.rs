@@ -4,10 +4,10 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, try_join};
 use lock_core::Moment;
-use lock_core::backend::RequestLimit;
-use redis::aio::{MultiplexedConnection, SendError};
+use lock_core::backend::{RequestLimit, timeout};
+use redis::aio::SendError;
 use redis::{AsyncConnectionConfig, Client, Role};
 use tokio::time::Instant;
 
@@ -16,6 +16,7 @@ use crate::connection::options::ConnectionOptions;
 use crate::connection::transport::authenticated_socket::AuthenticatedSocket;
 use crate::connection::transport::current_socket::CurrentSocket;
 use crate::connection::transport::sentinel::Sentinels;
+use crate::connection::transport::sentinel::last_master::LastMaster;
 use crate::connection::transport::shared_socket::SharedSocket;
 use crate::error::{Cause, Failure, server_code};
 use crate::wire::address;
@@ -58,6 +59,7 @@ pub(crate) struct Reconnector {
     pub(crate) limit: RequestLimit,
     /// The master that the sentinels name, and when this client learned of it.
     master: Mutex<Option<(Arc<str>, Moment)>>,
+    last_master: Mutex<Option<LastMaster>>,
 }
 
 impl Reconnector {
@@ -67,7 +69,14 @@ impl Reconnector {
         current_socket: CurrentSocket<SharedSocket>,
     ) -> Self {
         let limit = RequestLimit::new(options.request_limit, options.has_default_request_limit());
-        Self { server, options: options.clone(), current_socket, limit, master: Mutex::default() }
+        Self {
+            server,
+            options: options.clone(),
+            current_socket,
+            limit,
+            master: Mutex::default(),
+            last_master: Mutex::default(),
+        }
     }
 
     pub(crate) fn master(&self) -> Option<(Arc<str>, Moment)> {
@@ -140,7 +149,10 @@ impl Reconnector {
     ) -> Result<SharedSocket, Failure> {
         // The sentinels get half of the timeout, so that time is left to connect to the master.
         let asked_at = Moment::now();
-        let client = sentinels.master(&self.options, limit / 2).await?;
+        let client = match sentinels.master(&self.options, limit / 2).await {
+            Ok(client) => client,
+            Err(failure) => return self.open_last_master(limit).await.ok_or(failure),
+        };
         let named = address::name(client.get_connection_info().addr());
         if !self.follow(&named, asked_at) {
             return Err(no_longer_named(&named));
@@ -152,13 +164,24 @@ impl Reconnector {
             old.trust_if_recovered();
         }
         let outdated_at = Moment::now().saturating_add(self.options.request_limit);
-        let mut socket = self.open(client, limit).await?;
-        check_role(&mut socket.authenticated.connection, &socket.server).await?;
+        let socket = self.open(client, limit).await?;
+        let ((), last_master) = try_join(check_role(&socket), LastMaster::read(&socket)).await?;
         // A master that was paused during the login may have been replaced, and not know it yet.
         if Moment::now() > outdated_at && !is_at(&socket, &sentinels.master(&self.options, limit / 2).await?) {
             return Err(no_longer_named(&socket.server));
         }
+        *self.last_master.lock().unwrap_or_else(PoisonError::into_inner) = last_master;
         Ok(socket)
+    }
+
+    /// Connects while the sentinels name no master. `None` unless the last master shows that it still is one.
+    async fn open_last_master(&self, limit: Duration) -> Option<SharedSocket> {
+        let last = self.last_master.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
+        let socket = self.open(last.client.clone(), limit).await.ok()?;
+        // A later reply may describe the time before a failover.
+        let is_master = matches!(timeout(self.options.request_limit, last.is_still_at(&socket)).await, Ok(true));
+        tracing::debug!(server = &*socket.server, is_master, "the sentinels name no master; asked the last one");
+        is_master.then_some(socket)
     }
 
     async fn open(&self, client: Client, limit: Duration) -> Result<SharedSocket, Failure> {
@@ -213,8 +236,9 @@ fn no_longer_named(server: &str) -> Failure {
 }
 
 /// Refuses a server that is not a master. It may have been demoted before the sentinels report it.
-async fn check_role(connection: &mut MultiplexedConnection, server: &Arc<str>) -> Result<(), Failure> {
-    match redis::cmd("ROLE").query_async(connection).await {
+async fn check_role(socket: &SharedSocket) -> Result<(), Failure> {
+    let server = &socket.server;
+    match redis::cmd("ROLE").query_async(&mut socket.authenticated.connection.clone()).await {
         Ok(Role::Primary { .. }) => Ok(()),
         Ok(_) => Err(Cause::Master(format!("the sentinels name {server}, which is a replica")).into()),
         // The user has no permission for ROLE. If the server is a replica, it refuses each request.

@@ -1,5 +1,6 @@
 //! Asks the sentinels which server is the master (redis.io, "Sentinel client spec").
 
+pub(super) mod last_master;
 pub(super) mod watch;
 
 use std::collections::HashSet;
