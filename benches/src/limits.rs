@@ -87,6 +87,7 @@ const LIMITS: &[Limit] = &[
     // Two seconds, and a turn of each other client.
     limit(Contended, Some(8), "local", Figure("distant_wait_ms"), AtMost(2_500.0)),
     limit(Contended, Some(8), "redis-token", Figure("distant_wait_ms"), AtMost(2_500.0)),
+    limit(Contended, Some(8), "redis-token-cluster", Figure("distant_wait_ms"), AtMost(2_500.0)),
     limit(Contended, Some(8), "redis-reentrant", Figure("distant_wait_ms"), AtMost(2_500.0)),
     limit(Contended, Some(8), "redlock", Figure("distant_wait_ms"), AtMost(2_500.0)),
     limit(Contended, Some(8), "postgres-lease", Figure("distant_wait_ms"), AtMost(2_500.0)),

@@ -51,6 +51,7 @@ fn a_benchmark_prints_either_tables_or_json() {
         ("hasp-Token", "throughput", "peer_ratio"),
         ("hasp-Token", "throughput", "server_cpu_ratio"),
         ("hasp-Token", "contended", "distant_wait_ms"),
+        ("hasp-Token-cluster", "contended", "distant_wait_ms"),
         ("hasp-Token", "leases", "cpu_percent"),
     ] {
         let of_it = |line: &&Value| line["workload"] == workload && line["peer"] == peer;

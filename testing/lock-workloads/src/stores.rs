@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::fmt;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use lock_lab::deployment::Deployment;
@@ -11,18 +11,19 @@ use lock_lab::driver::Driver;
 use lock_lab::existing::ExistingServers;
 use lock_lab::failure::Failure;
 use lock_lab::strategy::Strategy;
-use lock_lab::strategy::endpoint::Endpoint;
+use lock_lab::strategy::endpoint::{Endpoint, RedisAccess};
 use lock_lab::strategy::kind::Store;
 use lock_memory::Memory;
 use lock_stores::adapter::{OnDemand, Requests, Running, Settings};
 use lock_stores::client;
-use lock_testkit::RedisServer;
 use lock_testkit::fault::{Direction, Proxy};
+use lock_testkit::{RedisCluster, RedisServer};
 use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 use tokio::sync::Mutex;
 
 use crate::data::{Durability, StoreInfo};
 use crate::timed_driver::TimedDriver;
+use crate::variant::CLUSTER;
 
 /// The stores of a run. Private servers start on first use. Clones share them, and they stop when the last clone is
 /// dropped.
@@ -38,6 +39,7 @@ struct Inner {
     /// The drivers that run on these servers, by name.
     drivers: Mutex<HashMap<String, Arc<TimedDriver>>>,
     private: OnDemand,
+    cluster: OnceLock<RedisCluster>,
 }
 
 /// A store behind proxies, one in front of each server.
@@ -51,7 +53,8 @@ pub(crate) struct Proxied {
 impl Stores {
     /// Uses these servers, and private ones for all other stores. Without `has_redis`, nothing is measured on Redis.
     pub fn new(existing: ExistingServers, has_redis: bool) -> Self {
-        let servers = Arc::new(Inner { existing, has_redis, drivers: Mutex::default(), private: OnDemand::default() });
+        let (drivers, private, cluster) = (Mutex::default(), OnDemand::default(), OnceLock::new());
+        let servers = Arc::new(Inner { existing, has_redis, drivers, private, cluster });
         Self { servers, has_long_limits: false }
     }
 
@@ -63,6 +66,25 @@ impl Stores {
     /// Whether the run can use this store.
     pub(crate) fn has(&self, store: Store) -> bool {
         store != Store::Redis || self.servers.has_redis
+    }
+
+    /// Whether a private cluster can be started. A user with an own Redis may have none installed, and it needs Redis 7.
+    pub(crate) fn has_cluster(&self) -> bool {
+        let is_old = |redis: &RedisServer| {
+            redis.command::<String>(&["INFO", "server"]).is_ok_and(|info| info.contains("redis_version:6."))
+        };
+        !self.servers.existing.contains(Store::Redis)
+            && self.private(Store::Redis).is_ok()
+            && !self.private_redis(Store::Redis).is_some_and(is_old)
+    }
+
+    fn cluster(&self) -> io::Result<&RedisCluster> {
+        if let Some(cluster) = self.servers.cluster.get() {
+            return Ok(cluster);
+        }
+        let cluster = RedisCluster::start()?;
+        cluster.set_automatic_failover(false).map_err(io::Error::other)?;
+        Ok(self.servers.cluster.get_or_init(|| cluster))
     }
 
     fn private(&self, store: Store) -> io::Result<&dyn Running> {
@@ -98,6 +120,29 @@ impl Stores {
         let deployment = self.deployment(store)?;
         let proxies = deployment.proxies()?;
         Ok(Proxied { endpoint: self.endpoint_at(store, deployment.urls_through(&proxies), memory), proxies })
+    }
+
+    /// As [`endpoint`](Self::endpoint), for a strategy that may be the variant in a cluster.
+    pub(crate) fn endpoint_of(&self, strategy: &Strategy, memory: &Memory) -> io::Result<Endpoint> {
+        if strategy.name() != CLUSTER {
+            return self.endpoint(strategy.kind().store(), memory);
+        }
+        let mut endpoint = self.endpoint_at(Store::Redis, self.cluster()?.urls(), memory);
+        endpoint.redis = RedisAccess::Cluster(HashMap::new());
+        Ok(endpoint)
+    }
+
+    /// As [`endpoint_of`](Self::endpoint_of), but through new proxies.
+    pub(crate) fn proxied_of(&self, strategy: &Strategy, memory: &Memory) -> io::Result<Proxied> {
+        if strategy.name() != CLUSTER {
+            return self.proxied(strategy.kind().store(), memory);
+        }
+        let deployment = Deployment::redis(Store::Redis, self.cluster()?.iter());
+        let proxies = deployment.proxies()?;
+        let mut endpoint = self.endpoint_at(Store::Redis, deployment.urls_through(&proxies), memory);
+        let ports = proxies.iter().map(|proxy| (proxy.server().port(), proxy.addr().port()));
+        endpoint.redis = RedisAccess::Cluster(ports.collect());
+        Ok(Proxied { endpoint, proxies })
     }
 
     /// The running program of a driver. The first call starts it.

@@ -1,5 +1,5 @@
-//! Variants of our strategies that only `./x bench` measures: other options, blocking calls, and `lock-core` without a
-//! store. The lab plays no faults with them.
+//! Variants of our strategies that only `./x bench` measures: other options, blocking calls, a cluster, and `lock-core`
+//! without a store. The lab plays no faults with them.
 
 use std::sync::Arc;
 
@@ -15,11 +15,15 @@ use crate::workload::Workload;
 /// The name of the variant that is called through `lock_core::blocking`.
 pub(crate) const BLOCKING: &str = "redis-token-blocking";
 
+/// The name of the variant that runs on a private Redis Cluster.
+pub(crate) const CLUSTER: &str = "redis-token-cluster";
+
 /// These strategies, and the variants of them that take part in the workload.
 pub fn with_variants(workload: Workload, strategies: &[Strategy]) -> Vec<Strategy> {
     let variants = match workload {
         Workload::Uncontended => vec![unfenced_token(), token_over_a_pool(), blocking_token()],
         Workload::Throughput => vec![unfenced_token(), token_over_a_pool()],
+        Workload::Contended => vec![token_in_a_cluster()],
         Workload::Leases => vec![core()],
         _ => Vec::new(),
     };
@@ -31,6 +35,11 @@ pub fn with_variants(workload: Workload, strategies: &[Strategy]) -> Vec<Strateg
 fn blocking_token() -> Strategy {
     let summary = "as redis-token, with blocking calls";
     Strategy::new(BLOCKING, "hasp-Token-blocking", summary, Kind::Token)
+}
+
+/// The backend of `redis-token`. Its endpoint leads to the cluster.
+fn token_in_a_cluster() -> Strategy {
+    Strategy::new(CLUSTER, "hasp-Token-cluster", "as redis-token, in a Redis Cluster", Kind::Token)
 }
 
 /// `lock-core` alone: the store answers at once.

@@ -18,6 +18,7 @@ use super::subject::{NO_PEERS, Subject, on_a_worker};
 use crate::floor::{FloorKey, FloorKind};
 use crate::measure::{Figures, Samples, Stopwatch, ratio};
 use crate::stores::Proxied;
+use crate::variant::CLUSTER;
 
 /// The tasks that compete, and how long each holds the lock.
 #[derive(Clone, Copy, Debug)]
@@ -63,8 +64,8 @@ async fn distant_wait(run: &Run<'_>, strategy: &Strategy, near: u32) -> Result<D
     const HOLD: Duration = Duration::from_millis(30);
     const LENGTH: Duration = Duration::from_secs(4);
 
-    let (store, memory) = (strategy.kind().store(), Memory::new());
-    let (direct, through) = (run.stores.endpoint(store, &memory)?, run.stores.proxied(store, &memory)?);
+    let memory = Memory::new();
+    let (direct, through) = (run.stores.endpoint_of(strategy, &memory)?, run.stores.proxied_of(strategy, &memory)?);
     let endpoints = (0..near).map(|_| &direct).chain([&through.endpoint]);
     let clients = try_join_all(endpoints.map(|endpoint| strategy.connect(endpoint))).await?;
     through.delay(Proxied::ALL, DISTANCE);
@@ -96,12 +97,14 @@ async fn alone(run: &Run<'_>, kind: FloorKind, hold: Duration) -> Result<Figures
 
 async fn compete(run: &Run<'_>, strategy: &Strategy, crowd: Crowd) -> Result<Figures, Failure> {
     let store = strategy.kind().store();
-    let (key, endpoint) = (run.stores.key("crowd"), run.stores.endpoint(store, &Memory::new())?);
+    let (key, endpoint) = (run.stores.key("crowd"), run.stores.endpoint_of(strategy, &Memory::new())?);
     let clients = try_join_all((0..crowd.clients).map(|_| strategy.connect(&endpoint))).await?;
     let competition = Arc::new(Competition::new(run.size.work as usize, crowd.hold));
     let work = competition.play(&clients, crowd.tasks, &key, LIMIT);
     let (waits, mut effort) = Effort::of(run.stores, store, work).await?;
     effort.wall = competition.wall.borrow().ok_or("a competition has no end")?;
+    // The requests to the cluster are not counted.
+    effort.requests = effort.requests.filter(|_| strategy.name() != CLUSTER);
     Ok(competition.figures(waits, effort))
 }
 

@@ -43,7 +43,7 @@ pub(super) fn shuffled(count: usize) -> Vec<usize> {
 pub(super) struct Effort {
     pub(super) wall: Duration,
     /// None if the store does not count them.
-    requests: Option<u64>,
+    pub(super) requests: Option<u64>,
 }
 
 impl Effort {

@@ -14,6 +14,7 @@ use super::subject::Subject;
 use crate::data::Measurement;
 use crate::peer::Peer;
 use crate::stores::Stores;
+use crate::variant::CLUSTER;
 
 /// What was measured up to now.
 #[derive(Debug, Default)]
@@ -59,6 +60,7 @@ async fn play_in_turns(
             let size = Size { rounds: size.rounds_with(at), ..*size };
             let mut subjects = workload.subjects(at, strategies, peers);
             subjects.retain(|subject| stores.has(subject.store()));
+            subjects.retain(|subject| workload.name_of(subject) != CLUSTER || stores.has_cluster());
             Series::new(*workload, size, at, subjects)
         }));
     }
