@@ -115,6 +115,27 @@ async fn a_message_without_a_grant_takes_no_turn_from_a_distant_waiter() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn grants_that_look_alike_count_as_turns_if_the_lock_is_free_between_them() {
+    for wake_up in [Push, Queue] {
+        let (race, mut busy) = (Race::new(wake_up), JoinSet::new());
+        let (lock, foreign) = (race.lock(0), race.lock(0));
+        (race.state().stopped, race.state().hides_tokens) = (3, true);
+        // A client that only tries never steps back, and this one leaves the lock free for less than a gap.
+        busy.spawn(async move {
+            loop {
+                pass(ms(30)).await;
+                if let Some(_guard) = foreign.try_acquire().await.unwrap() {
+                    pass(ms(100)).await;
+                }
+            }
+        });
+        lock.run(async |_| pass(ms(2_000)).await).await.unwrap();
+        tokio::time::timeout(ms(500), lock.run(async |_| ())).await.unwrap().unwrap();
+        assert_eq!(race.state().grants, 5, "{wake_up:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_messages_and_waiters_of_another_lock_cost_one_gap_in_each_period() {
     let (race, mut busy) = (Race::new(Push), JoinSet::new());
     race.state().stopped = 16;
@@ -232,6 +253,28 @@ async fn a_call_that_is_cancelled_while_it_steps_back_takes_no_lock() {
         pass(ms(5)).await;
         assert!(locks.handle.driver.is_idle());
         assert_eq!(race.state().grants, 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_step_back_that_ends_early_drops_no_call_of_the_backend() {
+    for (wake_up, delay) in (0..80).flat_map(|delay| [(Push, delay), (Queue, delay)]) {
+        let race = Race::new(wake_up);
+        let lock = race.lock(4);
+        until_due(&race, &lock).await;
+        let cancelled = tokio::time::timeout(ms(delay), lock.acquire()).await;
+        assert!(cancelled.is_err());
+        pass(ms(100)).await;
+        assert_eq!(race.state().unanswered, 0, "{wake_up:?}, cancelled after {delay} ms");
+
+        until_due(&race, &lock).await;
+        let hurried = async {
+            pass(ms(delay)).await;
+            lock.run_within(ms(60), async |_| ()).await
+        };
+        let (patient, hurried) = tokio::join!(biased; lock.run(async |_| ()), hurried);
+        patient.and(hurried).unwrap();
+        assert_eq!(race.state().unanswered, 0, "{wake_up:?}, shortened after {delay} ms");
     }
 }
 

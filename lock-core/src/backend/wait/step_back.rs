@@ -52,7 +52,7 @@ impl StepBack {
         mut attempt: impl FnMut() -> F + Send,
     ) -> Result<Option<Grant>> {
         let (mut turns, mut pace, mut try_at) = (Turns::default(), Pace::new(), Moment::NEVER);
-        while let Some((seen, woken)) = self.next_holder(&turns, stop, || source.woken()).await {
+        while let Some((seen, woken)) = self.next_holder(&mut turns, stop, || source.woken()).await {
             let (remaining, now) = (seen.remaining.filter(|remaining| !remaining.is_zero()), Moment::now());
             if turns.note(seen, stop) {
                 // On Kubernetes, only an attempt may find that the holder has crashed.
@@ -81,7 +81,7 @@ impl StepBack {
     /// and each stays back for at least a gap.
     pub(crate) async fn poll_store(&self, stop: &Stop) {
         let mut turns = Turns::default();
-        while let Some((seen, ())) = self.next_holder(&turns, stop, || ()).await {
+        while let Some((seen, ())) = self.next_holder(&mut turns, stop, || ()).await {
             turns.note(seen, stop);
             if turns.count >= self.turns && self.released_at.saturating_add(self.gap) <= Moment::now() {
                 return;
@@ -97,33 +97,40 @@ impl StepBack {
     /// to release it.
     async fn next_holder<T: Send>(
         &self,
-        turns: &Turns,
+        turns: &mut Turns,
         stop: &Stop,
         before_look: impl Fn() -> T + Send + Sync,
     ) -> Option<(Inspection, T)> {
         let free_since = if turns.count == 0 { self.released_at } else { Moment::now() };
         let (gap_ends_at, last) = (free_since.saturating_add(self.gap), self.gap.saturating_sub(LONGEST_PAUSE));
-        let looks = async {
-            let mut after = (PAUSE_PER_WAITER * self.turns.into()).min(LONGEST_PAUSE);
-            loop {
-                sleep_until(free_since.saturating_add(after.min(last))).await;
-                let (noted, free_for) = (before_look(), Moment::now().saturating_duration_since(free_since));
-                // An error shows no grant. If it persists, the next attempt reports it.
-                if let Some(seen) = self.backend.inspect(&self.key).await.ok().filter(|seen| seen.held) {
+        let mut after = (PAUSE_PER_WAITER * self.turns.into()).min(LONGEST_PAUSE);
+        while self.lasts_until(free_since.saturating_add(after.min(last)), stop).await {
+            let (noted, free_for) = (before_look(), Moment::now().saturating_duration_since(free_since));
+            // An error shows nothing. If it persists, the next attempt reports it.
+            if let Ok(seen) = self.backend.inspect(&self.key).await {
+                if seen.held {
                     return Some((seen, noted));
                 }
-                if free_for >= last || gap_ends_at <= Moment::now() {
-                    sleep_until(gap_ends_at).await;
-                    stop.notes().unwanted_at = Some(Moment::now());
-                    return None;
-                }
-                after = free_for * 2;
+                turns.last = seen;
             }
-        };
+            if free_for >= last || gap_ends_at <= Moment::now() {
+                if self.lasts_until(gap_ends_at, stop).await {
+                    stop.notes().unwanted_at = Some(Moment::now());
+                }
+                break;
+            }
+            after = free_for * 2;
+        }
+        None
+    }
+
+    /// Sleeps until `moment`, and returns whether the step back goes on. It ends only between two requests, because the
+    /// driver runs every call of a backend to its end.
+    async fn lasts_until(&self, moment: Moment, stop: &Stop) -> bool {
         tokio::select! {
             biased;
-            () = self.ended(stop) => None,
-            holder = looks => holder,
+            () = self.ended(stop) => false,
+            () = sleep_until(moment) => true,
         }
     }
 
@@ -146,6 +153,7 @@ impl StepBack {
 #[derive(Default)]
 struct Turns {
     count: u16,
+    /// The last state, also if it was free. So a second grant counts even if it looks like the first.
     last: Inspection,
 }
 
@@ -153,7 +161,7 @@ impl Turns {
     /// Returns whether `seen` is a new grant.
     fn note(&mut self, seen: Inspection, stop: &Stop) -> bool {
         let is_new = !seen.has_grant_of(&self.last);
-        if is_new && self.last.held {
+        if is_new && self.count > 0 {
             stop.notes().changed_hands_at = Some(Moment::now());
         }
         stop.report_waiting();

@@ -30,10 +30,14 @@ pub(super) struct State {
     pub(super) is_blind: bool,
     /// Whether the tokens only count up, as they do after the store's clock was set back.
     pub(super) is_clock_behind: bool,
+    /// Whether all grants look alike to an inspection, like those of one foreign owner.
+    pub(super) hides_tokens: bool,
     /// What inspections show instead of the truth.
     pub(super) shown: Option<Inspection>,
     pub(super) grants: u64,
     pub(super) requests: u64,
+    /// Calls that wait for their reply, or were dropped before it.
+    pub(super) unanswered: u64,
 }
 
 impl State {
@@ -69,10 +73,12 @@ impl Race {
     }
 
     async fn request<T: Send>(&self, apply: impl FnOnce(&mut State) -> T + Send) -> T {
+        self.state().unanswered += 1;
         pass(self.distance).await;
         self.state().requests += 1;
         let answer = apply(&mut self.state());
         pass(self.distance).await;
+        self.state().unanswered -= 1;
         answer
     }
 }
@@ -134,8 +140,9 @@ impl Backend for Race {
     }
 
     async fn inspect(&self, _: &LockKey) -> Result<Inspection> {
-        let fencing_token = self.request(|state| state.holder).await;
-        let (held, remaining) = (fencing_token.is_some(), Some(ms(30_000)));
+        let holder = self.request(|state| state.holder).await;
+        let fencing_token = holder.filter(|_| !self.state().hides_tokens);
+        let (held, remaining) = (holder.is_some(), Some(ms(30_000)));
         let truth = Inspection { held, fencing_token, remaining, ..Inspection::default() };
         Ok(self.state().shown.clone().unwrap_or(truth))
     }
