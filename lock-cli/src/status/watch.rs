@@ -6,7 +6,6 @@ use std::io::{IsTerminal, stdout};
 use std::time::SystemTime;
 
 use humantime::format_rfc3339_seconds;
-use lock_core::backend::Inspection;
 use lock_core::cli::NO_DANGER;
 use nix::sys::signal::Signal;
 
@@ -70,9 +69,9 @@ async fn print_changes(mut reader: Reader, first: Vec<LockState>, json: bool) ->
     loop {
         match reading {
             Ok(locks) => {
-                let is_new = |lock: &&LockState| has_changed(before.get(&lock.key), &lock.found);
+                let is_new = |lock: &&LockState| has_changed(before.get(&lock.key), lock);
                 let changed: Vec<_> = locks.iter().filter(is_new).cloned().collect();
-                before = locks.into_iter().map(|lock| (lock.key, lock.found)).collect();
+                before = locks.into_iter().map(|lock| (lock.key.clone(), lock)).collect();
                 let printed = if json { LockState::json(&changed) } else { changed.iter().map(line).collect() };
                 output::print(&printed)?;
                 failed = None;
@@ -89,9 +88,9 @@ async fn print_changes(mut reader: Reader, first: Vec<LockState>, json: bool) ->
 }
 
 /// Whether anything differs but the remaining time, which changes all the time.
-fn has_changed(before: Option<&Inspection>, now: &Inspection) -> bool {
+fn has_changed(before: Option<&LockState>, now: &LockState) -> bool {
     before.cloned().is_none_or(|mut before| {
-        before.remaining = now.remaining;
+        before.found.remaining = now.found.remaining;
         before != *now
     })
 }
@@ -114,15 +113,18 @@ fn line(lock @ LockState { key, found, .. }: &LockState) -> String {
 mod tests {
     use std::time::Duration;
 
+    use lock_core::LockKey;
+    use lock_core::backend::Inspection;
+
     use super::*;
 
-    fn lock(holder: &str, remaining: u64, waiters: u64) -> Inspection {
+    fn lock(holder: &str, remaining: u64, waiters: u64) -> LockState {
         let mut found = Inspection::default();
         found.held = true;
         found.holder = Some(holder.to_owned());
         found.remaining = Some(Duration::from_secs(remaining));
         found.waiters = Some(waiters);
-        found
+        LockState { key: LockKey::new("a").unwrap(), found, waiters_at_least: None }
     }
 
     #[test]
@@ -132,5 +134,7 @@ mod tests {
         assert!(!has_changed(Some(&before), &lock("1", 20, 0)), "a renewal is not a change");
         assert!(has_changed(Some(&before), &lock("2", 30, 0)));
         assert!(has_changed(Some(&before), &lock("1", 30, 1)));
+        let range = LockState { waiters_at_least: Some(0), ..lock("1", 30, 1) };
+        assert!(has_changed(Some(&range), &lock("1", 30, 1)));
     }
 }
