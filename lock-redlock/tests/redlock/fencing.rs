@@ -267,3 +267,30 @@ async fn a_claim_does_not_keep_its_token_if_its_lease_ends_during_the_repeat() {
     let (repeat, ()) = tokio::join!(redlock.try_acquire(&claim), end_the_lease);
     assert!(repeat.unwrap().unwrap().fencing_token > first.fencing_token);
 }
+
+#[tokio::test]
+async fn a_claim_does_not_keep_a_token_that_an_overlapping_repeat_has_replaced() {
+    let fixture = Fixture::new(3);
+    let (redlock, claim) = (fixture.fenced(NEVER).await, fixed_claim("a", NEVER));
+    occupy_node_0(&fixture);
+    acquire(&redlock, &claim).await;
+    // Loads the script that confirms a token.
+    redlock.inspect(&claim.key).await.unwrap();
+    soon(redlock.close()).await.unwrap();
+    advance(NEVER / 2).await;
+    let [quick, confirmation] = [1, 2].map(|node| fixture.proxies[node].when(about("a")).hold_reply());
+    let overtake = async {
+        soon(quick.seen()).await;
+        quick.release();
+        soon(confirmation.seen()).await;
+        advance(NEVER / 2).await;
+        fixture.delete(0, "a");
+        let second = acquire(&redlock, &claim).await;
+        // So only the client knows the new token.
+        fixture.nodes.iter().for_each(|node| node.command::<()>(&["FLUSHALL"]).unwrap());
+        confirmation.release();
+        second
+    };
+    let (slow, second) = tokio::join!(redlock.try_acquire(&claim), overtake);
+    assert!(slow.unwrap().unwrap().fencing_token >= second.fencing_token);
+}
