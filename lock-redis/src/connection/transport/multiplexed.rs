@@ -7,7 +7,7 @@
 //! - If the server keeps rejecting requests, for a reason other than the user's permissions or the request itself, it
 //!   reconnects after 1 s, and then at intervals that double up to 8 s.
 //! - A silent connection is used again if it answers before its replacement is open. Under Sentinel, the sentinels must
-//!   also name its server again.
+//!   also name its server again, or that server must [show that it is the master](super::sentinel::last_master).
 
 use std::io;
 use std::pin::pin;

@@ -4,12 +4,13 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, try_join};
+use futures_util::future::{BoxFuture, FutureExt, try_join};
 use lock_core::Moment;
-use lock_core::backend::{RequestLimit, timeout};
+use lock_core::backend::RequestLimit;
+use lock_core::cli::NO_DANGER;
 use redis::aio::SendError;
 use redis::{AsyncConnectionConfig, Client, Role};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use crate::connection::liveness::Liveness;
 use crate::connection::options::ConnectionOptions;
@@ -149,9 +150,23 @@ impl Reconnector {
     ) -> Result<SharedSocket, Failure> {
         // The sentinels get half of the timeout, so that time is left to connect to the master.
         let asked_at = Moment::now();
-        let client = match sentinels.master(&self.options, limit / 2).await {
-            Ok(client) => client,
-            Err(failure) => return self.open_last_master(limit).await.ok_or(failure),
+        let without_sentinels = async |problem: String| {
+            let socket = self.open_last_master(old, limit).await?;
+            let server = &*socket.server;
+            tracing::warn!(name: NO_DANGER, server, problem, "the sentinels name no master; staying with the last one");
+            Some(socket)
+        };
+        // A short lease cannot wait until silent sentinels have timed out.
+        let head_start = self.options.request_limit / 2;
+        let client = tokio::select! {
+            biased;
+            named = sentinels.master(&self.options, limit / 2) => match named {
+                Ok(client) => client,
+                Err(failure) => return without_sentinels(failure.problem()).await.ok_or(failure),
+            },
+            Some(socket) = sleep(head_start).then(|()| without_sentinels(sentinels.timed_out(head_start))) => {
+                return Ok(socket);
+            }
         };
         let named = address::name(client.get_connection_info().addr());
         if !self.follow(&named, asked_at) {
@@ -165,23 +180,29 @@ impl Reconnector {
         }
         let outdated_at = Moment::now().saturating_add(self.options.request_limit);
         let socket = self.open(client, limit).await?;
-        let ((), last_master) = try_join(check_role(&socket), LastMaster::read(&socket)).await?;
+        let ((), seen) = try_join(check_role(&socket), LastMaster::read(&socket)).await?;
         // A master that was paused during the login may have been replaced, and not know it yet.
         if Moment::now() > outdated_at && !is_at(&socket, &sentinels.master(&self.options, limit / 2).await?) {
             return Err(no_longer_named(&socket.server));
         }
-        *self.last_master.lock().unwrap_or_else(PoisonError::into_inner) = last_master;
+        let mut last = self.last_master.lock().unwrap_or_else(PoisonError::into_inner);
+        *last = seen.map(|seen| seen.after(last.as_ref()));
         Ok(socket)
     }
 
     /// Connects while the sentinels name no master. `None` unless the last master shows that it still is one.
-    async fn open_last_master(&self, limit: Duration) -> Option<SharedSocket> {
+    async fn open_last_master(&self, old: &Weak<SharedSocket>, limit: Duration) -> Option<SharedSocket> {
         let last = self.last_master.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
-        let socket = self.open(last.client.clone(), limit).await.ok()?;
-        // A later reply may describe the time before a failover.
-        let is_master = matches!(timeout(self.options.request_limit, last.is_still_at(&socket)).await, Ok(true));
-        tracing::debug!(server = &*socket.server, is_master, "the sentinels name no master; asked the last one");
-        is_master.then_some(socket)
+        // The master may accept no new connection.
+        if let Some(old) = old.upgrade().filter(|old| old.has_recovered())
+            && last.is_still_at(&old, self.options.request_limit).await
+        {
+            old.trust_if_recovered();
+        }
+        let socket = self.open(last.client.clone(), limit).await;
+        let log = |failure: &Failure| tracing::debug!(error = failure.problem(), "the last master cannot be reached");
+        let socket = socket.inspect_err(log).ok()?;
+        last.is_still_at(&socket, self.options.request_limit).await.then_some(socket)
     }
 
     async fn open(&self, client: Client, limit: Duration) -> Result<SharedSocket, Failure> {

@@ -86,6 +86,10 @@ impl SharedSocket {
         matches!(*self.health.borrow(), Health::Trusted(_))
     }
 
+    pub(crate) fn has_recovered(&self) -> bool {
+        *self.health.borrow() == Health::Recovered
+    }
+
     /// Whether the socket was opened, or trusted again, at least `age` ago. An untrusted socket counts as old.
     pub(crate) fn is_older_than(&self, age: Duration) -> bool {
         match *self.health.borrow() {

@@ -3,6 +3,9 @@
 //! Its own word is not enough, because a master that is cut off does not learn of a failover. But a failover promotes a
 //! replica, which then stops reporting to the old master. So that master has fewer replicas, or a silent one.
 
+use std::time::Duration;
+
+use lock_core::backend::timeout;
 use redis::Client;
 
 use crate::connection::transport::shared_socket::SharedSocket;
@@ -24,9 +27,18 @@ impl LastMaster {
         Ok(Self::parse(&socket.client, &read_info(socket).await?))
     }
 
-    /// Whether `socket` leads to this master, and it has neither restarted nor been replaced.
-    pub(crate) async fn is_still_at(&self, socket: &SharedSocket) -> bool {
-        read_info(socket).await.is_ok_and(|info| self.is_confirmed_by(&info))
+    /// Expects as many replicas as the `earlier` master had. Just after a failover or a restart, some are still missing.
+    pub(crate) fn after(self, earlier: Option<&Self>) -> Self {
+        let expected = earlier.filter(|earlier| earlier.run_id != self.run_id).map_or(0, |earlier| earlier.replicas);
+        Self { replicas: self.replicas.max(expected), ..self }
+    }
+
+    /// Whether `socket` leads to this master, and it has neither restarted nor been replaced. A reply that takes longer
+    /// than `limit` does not count, because it may describe the time before a failover.
+    pub(crate) async fn is_still_at(&self, socket: &SharedSocket, limit: Duration) -> bool {
+        let is_master = matches!(timeout(limit, read_info(socket)).await, Ok(Ok(info)) if self.is_confirmed_by(&info));
+        tracing::debug!(server = &*socket.server, is_master, "asked the last master about its replicas");
+        is_master
     }
 
     fn parse(client: &Client, info: &str) -> Option<Self> {
@@ -85,5 +97,16 @@ mod tests {
         ] {
             assert!(!is_confirmed(&whole, &whole.replace(old, new)), "{old} became {new}");
         }
+    }
+
+    #[test]
+    fn a_new_master_needs_as_many_replicas_as_the_one_before() {
+        let client = Client::open("redis://master").unwrap();
+        let master = |info: &str| LastMaster::parse(&client, info).unwrap();
+        let (one, two) = ([ALONE, FIRST].concat(), [ALONE, FIRST, SECOND].concat());
+        let promoted = master(&one).after(Some(&master(&two.replace("run_id:a", "run_id:b"))));
+        assert!(promoted.is_confirmed_by(&two) && !promoted.is_confirmed_by(&one));
+        // The same master has lost a replica, and the sentinels still name it.
+        assert!(master(&one).after(Some(&promoted)).is_confirmed_by(&one));
     }
 }
