@@ -167,6 +167,21 @@ async fn a_master_that_was_replaced_without_knowing_it_is_not_used() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_master_that_the_sentinels_have_replaced_is_not_even_asked() {
+    let (redis, unreachable) = (start_sentinel(), RedisServer::start().unwrap());
+    let options = ConnectionOptions::new().with_request_limit(LIMIT).with_connect_limit(LIMIT);
+    let holder = Holder::new(&redis, "a", options).await;
+    unreachable.kill().unwrap();
+    name_master(redis.sentinels(), &unreachable);
+    holder.until_lost().await;
+    holder.sentinels.iter().for_each(shut);
+    holder.assert_does_not_reconnect().await;
+    let logins = holder.master.count("HELLO");
+    holder.assert_does_not_reconnect().await;
+    assert_eq!(holder.master.count("HELLO"), logins);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_that_has_restarted_is_not_used() {
     let redis = start_sentinel();
     let holder = Holder::new(&redis, "a", long_limit()).await;

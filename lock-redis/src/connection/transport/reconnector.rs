@@ -190,9 +190,13 @@ impl Reconnector {
         Ok(socket)
     }
 
-    /// Connects while the sentinels name no master. `None` unless the last master shows that it still is one.
+    /// Connects while the sentinels name no master. `None` if they have named another since, or if the last
+    /// master does not show that it still is one.
     async fn open_last_master(&self, old: &Weak<SharedSocket>, limit: Duration) -> Option<SharedSocket> {
         let last = self.last_master.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
+        if self.master()?.0 != address::name(last.client.get_connection_info().addr()) {
+            return None;
+        }
         // The master may accept no new connection.
         if let Some(old) = old.upgrade().filter(|old| old.has_recovered())
             && last.is_still_at(&old, self.options.request_limit).await

@@ -27,7 +27,7 @@ impl LastMaster {
         Ok(Self::parse(&socket.client, &read_info(socket).await?))
     }
 
-    /// Expects as many replicas as the `earlier` master had. Just after a failover or a restart, some are still missing.
+    /// Expects as many replicas as the `earlier` master had. Just after a failover or a restart, some are missing.
     pub(crate) fn after(self, earlier: Option<&Self>) -> Self {
         let expected = earlier.filter(|earlier| earlier.run_id != self.run_id).map_or(0, |earlier| earlier.replicas);
         Self { replicas: self.replicas.max(expected), ..self }
