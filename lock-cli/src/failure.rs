@@ -3,6 +3,7 @@
 use std::fmt;
 
 use lock_any::advice::{name_in_url, remedy, renamed};
+use lock_core::cli::is_worth_retrying;
 use lock_core::{Error, ErrorKind, Remedy};
 
 /// The command line, a URL or a key is wrong. `EX_USAGE` of sysexits.h.
@@ -21,13 +22,23 @@ pub(crate) const LOST: u8 = 76;
 pub(crate) struct Failure {
     pub(crate) code: u8,
     pub(crate) message: String,
-    /// Whether the cause is a state of the store that can pass by itself.
-    pub(crate) is_temporary: bool,
+    /// The error of a library, if that is the cause.
+    cause: Option<Error>,
 }
 
 impl Failure {
     pub(crate) fn new(code: u8, message: impl Into<String>) -> Self {
-        Self { code, message: message.into(), is_temporary: false }
+        Self { code, message: message.into(), cause: None }
+    }
+
+    /// Whether the cause is a state of the store that can pass by itself.
+    pub(crate) fn is_temporary(&self) -> bool {
+        self.cause.as_ref().is_some_and(Error::is_temporary)
+    }
+
+    /// Whether a program that has connected, and runs until it is stopped, tries again.
+    pub(crate) fn is_worth_retrying(&self) -> bool {
+        self.cause.as_ref().is_some_and(|cause| is_worth_retrying(cause, true))
     }
 
     /// Ends the program without a message.
@@ -62,7 +73,7 @@ impl From<Error> for Failure {
             ErrorKind::Lost => LOST,
             _ => UNAVAILABLE,
         };
-        Self { code, message: for_users(&error), is_temporary: error.is_temporary() }
+        Self { code, message: for_users(&error), cause: Some(error) }
     }
 }
 

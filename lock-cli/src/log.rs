@@ -10,7 +10,7 @@ use std::fmt;
 use std::io;
 
 use clap::Args;
-use lock_core::cli::NO_DANGER;
+use lock_core::cli::{NO_DANGER, REFUSAL_TARGET};
 use nix::sys::signal::{SigSet, SigmaskHow};
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
@@ -54,7 +54,7 @@ pub(crate) fn start(options: &LogOptions) -> WorkerGuard {
     // hidden, because `hasp` itself explains the loss of a lock.
     let core = if options.verbose { level } else { Level::ERROR };
     let targets = Targets::new()
-        .with_targets([("hasp", level), ("lock_", level), ("lock_core", core)])
+        .with_targets([("hasp", level), ("lock_", level), ("lock_core", core), (REFUSAL_TARGET, level)])
         // It warns at each connection if the kubeconfig turns off the check of the server's certificate.
         .with_target("kube_client", LevelFilter::OFF)
         // It warns of each attempt to reconnect, and an election takes several.

@@ -95,4 +95,6 @@ pub enum Remedy {
     ForcedRelease,
     /// A change to the program's code. The advice still makes sense with an empty name.
     Code,
+    /// A restart of the program, because its store was replaced.
+    Restart,
 }

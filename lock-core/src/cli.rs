@@ -7,3 +7,12 @@ pub const RECORD_SEPARATOR: &str = crate::lock::once::SEPARATOR;
 /// The `name:` of a warning about something that endangers no lock, no record of a run and no secret. `hasp --quiet`
 /// prints all other warnings, so cron mails them.
 pub const NO_DANGER: &str = "no danger";
+
+/// The `target:` of the warning that the store refuses a waiter. `hasp` hides the other warnings of this crate.
+pub const REFUSAL_TARGET: &str = "lock_core::driver::refusal";
+
+/// Returns whether a waiter tries again after `error`. `has_worked` says that its requests have worked before.
+#[must_use]
+pub fn is_worth_retrying(error: &crate::Error, has_worked: bool) -> bool {
+    error.is_worth_retrying(has_worked)
+}

@@ -1,7 +1,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use crate::{Advice, LockKey};
+use crate::{Advice, LockKey, Remedy};
 
 /// The result of Hasp's fallible calls.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -148,12 +148,36 @@ impl Error {
 
     /// Records whether the acquisition had waited for a busy lock. If so, its requests are known to work.
     pub(crate) fn after_wait(mut self, has_waited: bool) -> Self {
-        Arc::make_mut(&mut self.0).follows_wait = has_waited;
+        Arc::make_mut(&mut self.0).follows_wait |= has_waited;
         self
     }
 
     pub(crate) fn follows_wait(&self) -> bool {
         self.0.follows_wait
+    }
+
+    pub(crate) fn with_kind(mut self, kind: ErrorKind) -> Self {
+        let inner = Arc::make_mut(&mut self.0);
+        (inner.kind, inner.is_temporary) = (kind, kind == ErrorKind::Unavailable);
+        self
+    }
+
+    /// Decides for every waiter whether it tries again. `has_worked` says that its requests have worked before.
+    ///
+    /// The cause of a refusal or an unknown answer is then in the store or a proxy, and a restart would not cure it.
+    /// The exception is advice about something that a program does or reads when it starts.
+    pub(crate) fn is_worth_retrying(&self, has_worked: bool) -> bool {
+        use Remedy::{Authority, Certificate, Login, Migration, Restart};
+
+        let remedy = self.advice().and_then(Advice::remedy);
+        let needs_restart = matches!(remedy, Some(Restart | Migration | Login | Certificate | Authority));
+        match self.kind() {
+            ErrorKind::Unavailable => true,
+            ErrorKind::Rejected | ErrorKind::Backend => {
+                (has_worked || self.follows_wait()) && (self.is_temporary() || !needs_restart)
+            }
+            _ => false,
+        }
     }
 }
 
@@ -226,7 +250,8 @@ pub enum ErrorKind {
     Unavailable,
     /// The store refuses the request: wrong credentials, a missing permission, or a limit of the store. A retry does
     /// not help, unless the error [is temporary](Error::is_temporary); alert an operator. The message names what is
-    /// missing.
+    /// missing. A call that has already waited for the lock or led an election retries as in an outage, unless a
+    /// restart of the program could cure the refusal.
     Rejected,
     /// An argument or option is invalid: a bug in the program or its configuration. The message names the valid range.
     /// If the key comes from a user, refuse the user's request.
@@ -303,7 +328,7 @@ mod tests {
 
     #[test]
     fn another_name_changes_only_the_marked_words_of_the_advice() {
-        let advice = Advice::about(crate::Remedy::Ttl, "use a longer {ttl} than this ttl");
+        let advice = Advice::about(Remedy::Ttl, "use a longer {ttl} than this ttl");
         let error = Error::new(ErrorKind::Lost, Effect::None, "redis", "renew", "{ttl}; no").with_advice(advice);
         assert_eq!(error.to_string(), "redis: renew: {ttl}; no; use a longer ttl than this ttl");
         let renamed = error.advice().unwrap().clone().with_name("--ttl");

@@ -29,7 +29,7 @@ use futures_util::future::{BoxFuture, Either, select};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use lock_core::backend::timeout;
-use lock_core::{Moment, Secrets};
+use lock_core::{Error, ErrorKind, Moment, Secrets};
 use tokio::sync::Notify;
 
 use self::address::Endpoint;
@@ -40,7 +40,7 @@ use self::connection::Answer;
 pub(crate) use self::keep_alive::KeepAlive;
 use self::vote::Vote;
 pub(crate) use self::watch::{ActiveWatch, WatchEvent, Watched};
-use crate::error::Failure;
+use crate::error::{Failure, OTHER_CLUSTER};
 use crate::options::Timeouts;
 
 /// How the revoke of a lease has ended.
@@ -114,6 +114,18 @@ impl Endpoints {
     /// From now on, a refused login counts as an outage.
     pub(crate) fn expect_new_secrets(&self) {
         self.expects_new_secrets.store(true, Ordering::Relaxed);
+    }
+
+    /// Takes the error of a call that began at `start`. If most endpoints have led that call to another cluster, a new
+    /// client would choose that one. So once the leases of `ttl` have ended, the error asks for a restart.
+    pub(crate) fn explain_replacement(&self, error: Error, start: Moment, ttl: Duration) -> Error {
+        let refused = self.clients.iter().filter(|client| client.membership.is_refused_since(start)).count();
+        match &self.cluster.replacement {
+            Some(replacement) if refused > self.clients.len() / 2 && error.kind() == ErrorKind::Unavailable => {
+                replacement.delay(error.with_advice(OTHER_CLUSTER), ttl)
+            }
+            _ => error,
+        }
     }
 
     /// The number of endpoints; at least one.

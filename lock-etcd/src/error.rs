@@ -12,6 +12,12 @@ use crate::diagnosis::{
 /// The strategy's name in errors and tables.
 pub(crate) const NAME: &str = "etcd";
 
+/// What to do if an endpoint leads to another cluster.
+pub(crate) const OTHER_CLUSTER: Advice = Advice::about(
+    Remedy::Restart,
+    "correct the address or the member, or restart this program if the cluster was restored or replaced",
+);
+
 /// Why a request failed.
 #[derive(Debug)]
 pub(crate) enum Failure {
@@ -211,7 +217,7 @@ impl Failure {
             Self::OtherCluster { found, expected } => Diagnosis::outage(
                 Effect::None,
                 format!("{server} leads to another cluster (id {found:x}, expected {expected:x})"),
-                "correct the address or the member, or restart this program if the cluster was restored or replaced",
+                OTHER_CLUSTER,
             ),
             Self::Unidentified(refusal) => Diagnosis { kind: ErrorKind::Unavailable, ..refusal.diagnose(server) },
             Self::Secrets(problem, remedy) => Diagnosis::new(

@@ -6,7 +6,7 @@ use futures_util::FutureExt;
 use lock_core::backend::{
     Backend, Claim, Grant, Guarantees, Inspection, Renew, Renewal, RequestLimit, Stop, Undone, async_trait,
 };
-use lock_core::{Effect, Error, ErrorKind, LockKey, Mode, Moment, Release, Result};
+use lock_core::{Effect, Error, ErrorKind, Lease, LockKey, Mode, Moment, Release, Result};
 
 use crate::endpoints::{self, Cluster, Endpoints};
 use crate::error::{Failure, NAME, explain, invalid};
@@ -375,19 +375,19 @@ impl Backend for Etcd {
     }
 
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
+        let start = Moment::now();
         let outcome = self.try_once(claim).await;
-        if outcome.is_ok() {
-            self.leases.end_retired().await;
-        }
-        outcome
+        let grant = outcome.map_err(|error| self.endpoints.explain_replacement(error, start, claim.lease.ttl()))?;
+        self.leases.end_retired().await;
+        Ok(grant)
     }
 
     async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
+        let start = Moment::now();
         let outcome = self.wait(claim, stop).await;
-        if outcome.is_ok() {
-            self.leases.end_retired().await;
-        }
-        outcome
+        let grant = outcome.map_err(|error| self.endpoints.explain_replacement(error, start, claim.lease.ttl()))?;
+        self.leases.end_retired().await;
+        Ok(grant)
     }
 
     async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
@@ -426,11 +426,15 @@ impl Backend for Etcd {
     }
 
     async fn inspect(&self, key: &LockKey) -> Result<Inspection> {
-        listing::inspect(&self.endpoints, &self.layout, key).await
+        let start = Moment::now();
+        let found = listing::inspect(&self.endpoints, &self.layout, key).await;
+        found.map_err(|error| self.endpoints.explain_replacement(error, start, Lease::default().ttl()))
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<LockKey>> {
-        listing::list(&self.endpoints, &self.layout, prefix).await
+        let start = Moment::now();
+        let keys = listing::list(&self.endpoints, &self.layout, prefix).await;
+        keys.map_err(|error| self.endpoints.explain_replacement(error, start, Lease::default().ttl()))
     }
 
     async fn force_release(&self, key: &LockKey) -> Result<Release> {

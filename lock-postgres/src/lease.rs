@@ -5,6 +5,7 @@ mod arrivals;
 mod batch;
 mod blockers;
 mod migration;
+mod presence;
 mod renewals;
 mod share;
 pub(crate) mod statements;
@@ -26,6 +27,7 @@ use sqlx::PgPool;
 use self::algorithm::Table;
 use self::arrivals::Arrivals;
 use self::batch::{Batch, Step};
+use self::presence::{Presence, lacks_tables};
 use self::renewals::Renewals;
 use self::share::is_group;
 use self::statements::Statements;
@@ -189,6 +191,7 @@ impl Lease {
             poll_interval,
             fence,
             upkeep,
+            presence: Presence::default(),
             arrivals: Arrivals::default(),
             acquires: Batch::new(Step::Acquire),
             renewals: Renewals::default(),
@@ -234,6 +237,7 @@ impl Lease {
     pub async fn migrate(&self) -> Result<()> {
         let explain = |failure| explain(failure, NAME, "migrate");
         self.table.connections.execute(&self.migration()).await.map_err(explain)?;
+        self.table.presence.note_tables();
         self.find_functions().await.map_err(explain)
     }
 
@@ -291,12 +295,12 @@ impl Backend for Lease {
 
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
         claim.mode.check(self, "acquire").map_err(|error| error.with_key(&claim.key))?;
-        self.table.try_acquire(claim).await
+        self.table.try_acquire(claim).await.map_err(|error| self.table.presence.delay(error, claim))
     }
 
     async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
         claim.mode.check(self, "acquire").map_err(|error| error.with_key(&claim.key))?;
-        self.table.acquire(claim, stop).await
+        self.table.acquire(claim, stop).await.map_err(|error| self.table.presence.delay(error, claim))
     }
 
     async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
@@ -304,7 +308,10 @@ impl Backend for Lease {
     }
 
     async fn release(&self, grant: &Grant) -> Result<Release> {
-        self.table.release(grant).await
+        match self.table.release(grant).await {
+            Err(error) if lacks_tables(&error) => Ok(Release::NotHeld),
+            released => released,
+        }
     }
 
     async fn abandon(&self, claim: &Claim) -> Result<Undone> {
@@ -316,6 +323,7 @@ impl Backend for Lease {
         let values = [Value::Text(key.as_str())];
         let Answer { rows, .. } =
             self.table.connections.run(&self.table.statements.inspect, &values).await.map_err(explain)?;
+        self.table.presence.note_tables();
         let read = || -> Result<(Inspection, bool), sqlx::Error> {
             let row = rows.first().ok_or(sqlx::Error::RowNotFound)?;
             let mut inspection = Inspection::default();

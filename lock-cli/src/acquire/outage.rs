@@ -1,10 +1,10 @@
-//! How a waiter without `--wait` retries if the store goes down after it has connected.
+//! How a waiter without `--wait` retries if the store goes down or refuses it, after it has connected.
 
 use std::time::Duration;
 
 use humantime::format_duration;
-use lock_core::cli::NO_DANGER;
-use lock_core::{Error, ErrorKind, Result};
+use lock_core::cli::{NO_DANGER, is_worth_retrying};
+use lock_core::{ErrorKind, Result};
 use tokio::time::{Instant, sleep};
 
 use crate::failure::for_users;
@@ -16,16 +16,17 @@ pub(super) const LONGEST_OUTAGE: Duration = Duration::from_secs(180);
 /// The timeout of each acquisition during an outage. It is long enough for a slow store.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The pause after an error that the library does not retry.
+/// The pause between two acquisitions, because the library does not retry a first request that is refused.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Calls `acquire`, and repeats it during an outage, for about [`LONGEST_OUTAGE`]. `acquire` takes a timeout.
+/// A standby also repeats a first request that the store refuses.
 ///
 /// The option `unavailable_after` is not used, because it would also delay releases and the records of runs.
-pub(super) async fn retry<T>(acquire: impl AsyncFn(Option<Duration>) -> Result<T>) -> Result<T> {
+pub(super) async fn retry<T>(is_standby: bool, acquire: impl AsyncFn(Option<Duration>) -> Result<T>) -> Result<T> {
     loop {
         match acquire(None).await {
-            Err(error) if error.kind() == ErrorKind::Unavailable => {
+            Err(error) if is_worth_retrying(&error, is_standby) => {
                 let longest = format_duration(LONGEST_OUTAGE);
                 tracing::warn!(
                     name: NO_DANGER,
@@ -39,13 +40,10 @@ pub(super) async fn retry<T>(acquire: impl AsyncFn(Option<Duration>) -> Result<T
         // These calls have a timeout, so that they return if the store is back but the lock is busy. The next outage
         // then gets the full time again.
         loop {
-            let acquired = acquire(Some(ATTEMPT_TIMEOUT)).await;
-            match acquired.as_ref().map_err(Error::kind) {
-                Err(ErrorKind::TimedOut) => break,
-                Err(ErrorKind::Unavailable) if Instant::now() < give_up_at => {}
-                // A proxy may report the rest of the outage with an unknown error.
-                Err(ErrorKind::Backend) if Instant::now() < give_up_at => sleep(PAUSE).await,
-                _ => return acquired,
+            match acquire(Some(ATTEMPT_TIMEOUT)).await {
+                Err(error) if error.kind() == ErrorKind::TimedOut => break,
+                Err(error) if is_worth_retrying(&error, true) && Instant::now() < give_up_at => sleep(PAUSE).await,
+                acquired => return acquired,
             }
         }
     }
@@ -56,8 +54,8 @@ mod tests {
     use std::iter::repeat_n;
     use std::sync::Mutex;
 
-    use lock_core::Effect;
     use lock_core::ErrorKind::{Backend, Rejected, TimedOut, Unavailable};
+    use lock_core::{Effect, Error};
 
     use super::*;
 
@@ -71,7 +69,7 @@ mod tests {
             sleep(Duration::from_secs(seconds)).await;
             Err(Error::new(kind, Effect::None, "test", "acquire", "no"))
         };
-        retry(acquire).await.map_err(|error| error.kind())
+        retry(false, acquire).await.map_err(|error| error.kind())
     }
 
     #[tokio::test(start_paused = true)]
@@ -82,9 +80,11 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_unknown_error_is_waited_out_only_as_part_of_an_outage() {
-        assert_eq!(wait([(5, Unavailable), (0, Backend)]).await, Ok(()));
-        assert_eq!(wait([(0, Backend)]).await, Err(Backend));
-        assert_eq!(wait([(5, Unavailable), (0, Rejected)]).await, Err(Rejected));
+    async fn a_first_request_that_is_refused_ends_the_wait_unlike_a_later_one() {
+        for kind in [Backend, Rejected] {
+            assert_eq!(wait([(0, kind)]).await, Err(kind));
+            assert_eq!(wait([(5, Unavailable), (0, kind)]).await, Ok(()));
+            assert_eq!(wait([(5, Unavailable)].into_iter().chain(repeat_n((0, kind), 200))).await, Err(kind));
+        }
     }
 }

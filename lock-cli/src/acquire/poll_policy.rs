@@ -105,10 +105,10 @@ impl PollPolicy {
         pause.mul_f64(1.0 - fastrand::f64() / 2.0).min(self.time_for_polls())
     }
 
-    /// For how long polls may fail. A waiter with `--wait` retries temporary errors until its timeout. But a scheduled
+    /// For how long polls may fail. With `--wait`, an error that may pass is retried until the timeout. But a scheduled
     /// run gives up before another machine's record could expire unseen.
-    pub(super) fn longest_outage(&self, is_temporary: bool) -> Duration {
-        let longest = if self.max_wait.is_some() && is_temporary { Duration::MAX } else { LONGEST_OUTAGE };
+    pub(super) fn longest_outage(&self, may_pass: bool) -> Duration {
+        let longest = if self.max_wait.is_some() && may_pass { Duration::MAX } else { LONGEST_OUTAGE };
         self.keep.map_or(longest, |keep| longest.min(keep / 3))
     }
 
@@ -217,8 +217,7 @@ mod tests {
 
     #[test]
     fn failed_polls_end_the_wait_before_a_record_could_come_and_go() {
-        let longest =
-            |keep, max_wait, is_temporary| PollPolicy::new(WakeUp::Push, keep, max_wait).longest_outage(is_temporary);
+        let longest = |keep, max_wait, may_pass| PollPolicy::new(WakeUp::Push, keep, max_wait).longest_outage(may_pass);
         assert_eq!([longest(Some(DAY), None, true), longest(None, Some(DAY), false)], [LONGEST_OUTAGE; 2]);
         assert!(longest(None, Some(DAY), true) >= DAY);
         // A pause comes before the first failure, and another after the last one.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use lock_core::backend::Backend;
-use lock_core::cli::NO_DANGER;
+use lock_core::cli::{NO_DANGER, is_worth_retrying};
 use lock_core::{Error, LockKey, LockSetGuard, Mode, Moment, Result};
 use tokio::time::sleep;
 
@@ -39,6 +39,7 @@ pub(super) struct Wait<'a> {
     locks: &'a [(LockKey, Mode)],
     max_wait: Option<Duration>,
     schedule: Option<&'a Schedule>,
+    is_standby: bool,
     /// `None` if the waiter must stay connected.
     policy: Option<PollPolicy>,
     pub(super) report: Report,
@@ -62,12 +63,13 @@ impl<'a> Wait<'a> {
     ) -> Self {
         let schedule = if let Waiter::Scheduled(schedule) = who { Some(schedule) } else { None };
         let latest_start = schedule.and_then(|schedule| schedule.latest_start);
+        let is_standby = matches!(who, Waiter::Standby);
         // Readers and permits are served in order, so they stay connected to keep their places.
-        let may_poll = client.may_disconnect() && locks[0].1.is_exclusive() && !matches!(who, Waiter::Standby);
+        let may_poll = client.may_disconnect() && locks[0].1.is_exclusive() && !is_standby;
         let (wake_up, keep) = (client.locks.backend().guarantees().wake_up, schedule.map(|schedule| schedule.keep));
         let policy = may_poll.then(|| PollPolicy::new(wake_up, keep, max_wait).until(latest_start));
         let report = Report::new(locks.iter().map(|(key, _)| key.clone()).collect(), client.label());
-        Self { locks, max_wait, schedule, policy, report }
+        Self { locks, max_wait, schedule, is_standby, policy, report }
     }
 
     /// Returns the locks, or `None` if another machine has recorded the run. Cancel safe.
@@ -76,7 +78,7 @@ impl<'a> Wait<'a> {
         loop {
             let next = tokio::select! {
                 biased;
-                acquired = acquire(client, self.locks, max_wait) => return acquired.map(Some),
+                acquired = acquire(client, self.locks, max_wait, self.is_standby) => return acquired.map(Some),
                 next = self.watch(client) => next,
             };
             if next == Next::Skip || self.poll(client).await? == Next::Skip {
@@ -145,7 +147,7 @@ impl<'a> Wait<'a> {
             tracing::warn!(name: NO_DANGER, "{}; waiting for the store", for_users(&error));
             Moment::now()
         });
-        let longest = self.policy.as_ref().map(|policy| policy.longest_outage(error.is_temporary()));
+        let longest = self.policy.as_ref().map(|policy| policy.longest_outage(is_worth_retrying(&error, true)));
         if since.saturating_add(longest.unwrap_or_default()).remaining().is_zero() { Err(error) } else { Ok(()) }
     }
 
@@ -155,13 +157,18 @@ impl<'a> Wait<'a> {
     }
 }
 
-async fn acquire(client: &Client, locks: &[(LockKey, Mode)], max_wait: Option<Duration>) -> Result<LockSetGuard> {
+async fn acquire(
+    client: &Client,
+    locks: &[(LockKey, Mode)],
+    max_wait: Option<Duration>,
+    is_standby: bool,
+) -> Result<LockSetGuard> {
     let set = client.set(locks)?;
     let acquire = async |max_wait| match max_wait {
         Some(max_wait) => set.acquire_within(max_wait).await,
         None => set.acquire().await,
     };
-    if max_wait.is_some() { acquire(max_wait).await } else { outage::retry(acquire).await }
+    if max_wait.is_some() { acquire(max_wait).await } else { outage::retry(is_standby, acquire).await }
 }
 
 /// The timeout of an acquisition, in whole milliseconds because errors name it. If the store might not answer in the

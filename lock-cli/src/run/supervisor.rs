@@ -114,7 +114,7 @@ impl Supervisor {
         let connecting = async {
             loop {
                 match store.connect().await {
-                    Err(failure) if waits && failure.is_temporary => {
+                    Err(failure) if waits && failure.is_temporary() => {
                         tracing::warn!(name: NO_DANGER, "{failure}; trying again");
                     }
                     connected => return connected,
@@ -153,11 +153,12 @@ impl Supervisor {
             };
             let held = match self.interruptible(acquired).await {
                 Ok(Ok(held)) => Held(held),
-                // A standby keeps trying, so that there is a leader again after the outage.
+                // A standby keeps trying, so that there is a leader again after the outage. The wait for the lock has
+                // given up by now, so `--quiet` prints this warning, too.
                 Ok(Err(failure))
-                    if self.options.restart && matches!(failure.code, failure::UNAVAILABLE | failure::LOST) =>
+                    if self.options.restart && (failure.is_worth_retrying() || failure.code == failure::LOST) =>
                 {
-                    tracing::warn!(name: NO_DANGER, "{failure}; trying again");
+                    tracing::warn!("{failure}; trying again");
                     is_repeated = true;
                     continue;
                 }

@@ -59,7 +59,7 @@ async fn refresh_table(mut reader: Reader, first: Vec<LockState>, are_named: boo
         }
         let lines: String = lines.iter().map(|line| format!("{line}{CLEAR_REST_OF_LINE}\n")).collect();
         output::print(&format!("{GO_TO_THE_TOP}{lines}{CLEAR_BELOW}"))?;
-        reading = reader.read().await;
+        reading = read_again(&mut reader).await?;
     }
 }
 
@@ -83,7 +83,15 @@ async fn print_changes(mut reader: Reader, first: Vec<LockState>, json: bool) ->
                 failed = Some(failure.message);
             }
         }
-        reading = reader.read().await;
+        reading = read_again(&mut reader).await?;
+    }
+}
+
+/// Returns the next reading, or its failure if that may pass. Any other failure ends the program.
+async fn read_again(reader: &mut Reader) -> Result<Result<Vec<LockState>, Failure>, Failure> {
+    match reader.read().await {
+        Err(failure) if !failure.is_worth_retrying() => Err(failure),
+        reading => Ok(reading),
     }
 }
 

@@ -168,13 +168,12 @@ impl<'a> Acquisition<'a> {
                 Err(error) => error,
             };
             self.has_waited |= self.stop.is_waiting();
-            // Proxies report their outages with all kinds of codes. So if the same requests have worked before, an
-            // unknown error counts as an outage.
-            let is_temporary =
-                error.kind() == ErrorKind::Unavailable || error.kind() == ErrorKind::Backend && self.has_waited;
             // If the call is still running, the error is a timeout of the acquisition or a shutdown.
-            if !is_temporary || self.call.is_some() {
+            if !error.is_worth_retrying(self.has_waited) || self.call.is_some() {
                 return Err(error);
+            }
+            if !error.is_temporary() && self.entry().outage().is_none() {
+                self.driver.report.waiter_refused(&self.claim.key, &error);
             }
             timeouts.arrived.get_or_insert(since);
             call_timeouts = timeouts;

@@ -14,6 +14,7 @@ use tracing::{Level, Span};
 use super::lease_state::HoldEnd;
 use super::metrics::{self, GaugeGuard, Metrics};
 use crate::backend::{Backend, Grant};
+use crate::cli::{NO_DANGER, REFUSAL_TARGET};
 use crate::{Error, ErrorKind, FencingToken, LockKey, LossReason, Moment, Release, Result};
 
 #[derive(Debug)]
@@ -154,6 +155,14 @@ impl Reporter {
     pub(crate) fn election_failed(&self, key: &LockKey, error: &Error) {
         let (error, key, backend) = (self.error(key, error), self.key(key), self.backend.name());
         tracing::error!(%key, backend, %error, "the election has ended; this process is no longer a candidate");
+    }
+
+    pub(super) fn waiter_refused(&self, key: &LockKey, error: &Error) {
+        let (error, key, backend) = (self.error(key, error), self.key(key), self.backend.name());
+        tracing::warn!(
+            name: NO_DANGER, target: REFUSAL_TARGET, %key, backend, %error,
+            "the store now refuses a waiter's request; the waiter keeps trying"
+        );
     }
 
     /// Reports a job that has succeeded, and whose record is not confirmed.

@@ -66,7 +66,7 @@ impl Timeouts {
             .map(Delay::Outage)
     }
 
-    /// Returns the error for a timeout: `TimedOut` after contention, and `Unavailable` after failures.
+    /// Returns the error for a timeout: `TimedOut` after contention, `Rejected` after refusals, else `Unavailable`.
     pub(super) fn error(self, driver: &Driver, key: &LockKey, mode: Mode, cause: &Delay) -> Error {
         let limit = self.own.map_or_else(|| outage_timeout(driver), |(_, within)| within);
         let error = |kind, message: String| driver.error(kind, "acquire", message).with_key(key);
@@ -80,6 +80,10 @@ impl Timeouts {
             Delay::Unanswered => error(ErrorKind::Unavailable, format!("the store did not answer within {limit:?}"))
                 .with_advice(Advice::about(Remedy::WaitLimit, "check that it is up, or use a longer {timeout}"))
                 .with_effect(Effect::Unknown),
+            // Only a waiter retries after a refusal.
+            Delay::Outage(Outage { last_error, .. }) if last_error.kind() == ErrorKind::Rejected => {
+                last_error.clone().after_wait(true)
+            }
             Delay::Outage(Outage { last_error, .. }) => {
                 let error =
                     error(ErrorKind::Unavailable, format!("still failing after {limit:?}: {}", last_error.problem()));

@@ -38,11 +38,11 @@ where
 }
 
 /// Waits for the lock, and retries after every temporary error. Once the candidate has led or waited, its requests are
-/// known to work, so it also retries after an unknown error.
+/// known to work, so it also retries after the errors that a waiter waits out.
 async fn campaign(lock: &Lock, mut has_worked: bool) -> Result<LockGuard> {
     let mut is_retryable = |error: &Error| {
         has_worked |= error.follows_wait();
-        error.is_temporary() || has_worked && error.kind() == ErrorKind::Backend
+        error.is_temporary() || error.is_worth_retrying(has_worked)
     };
     let report = &lock.handle.driver.report;
     loop {

@@ -24,6 +24,7 @@ mod modes;
 mod nested;
 mod once;
 mod outage;
+mod refusals;
 mod release;
 mod run;
 mod runtimes;

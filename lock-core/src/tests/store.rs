@@ -9,7 +9,7 @@ use crate::backend::{
     Backend, Claim, ClaimId, Exclusion, Expiry, Fencing, Grant, Guarantees, Inspection, LossSignal, NodeFailure,
     OwnerCheck, Renew, Renewal, Stop, Undone, WakeUp, async_trait,
 };
-use crate::{Effect, Error, ErrorKind, FencingToken, LockKey, Mode, Moment, Owner, Release, Result};
+use crate::{Advice, Effect, Error, ErrorKind, FencingToken, LockKey, Mode, Moment, Owner, Release, Remedy, Result};
 
 /// A scripted store in memory: each call takes the next step of the script for its operation. Without a step it answers
 /// at once.
@@ -69,8 +69,10 @@ pub(crate) enum Step {
     RequestLost(Duration),
     /// Answered with this ttl instead of the requested one.
     AnswerWithTtl(Duration),
-    /// Refused with an error that is not retried.
+    /// Refused with an error that only a waiter retries.
     Rejected,
+    /// Refused for a cause that a restart could cure.
+    RejectedUntilRestart(Remedy),
     /// Refused for a cause that can pass.
     Full,
     UnknownError,
@@ -279,6 +281,10 @@ impl Store {
                 return failed(ErrorKind::Unavailable, Effect::Unknown);
             }
             Step::Rejected => return failed(ErrorKind::Rejected, Effect::None),
+            Step::RejectedUntilRestart(remedy) => {
+                let refusal = failed(ErrorKind::Rejected, Effect::None);
+                return refusal.map_err(|error| error.with_advice(Advice::about(remedy, "restart")));
+            }
             Step::Full => return failed(ErrorKind::Rejected, Effect::None).map_err(Error::temporary),
             Step::UnknownError => return failed(ErrorKind::Backend, Effect::None),
             Step::Panic => panic!("panic of the script"),

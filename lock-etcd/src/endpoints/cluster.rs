@@ -4,11 +4,12 @@
 //! each answer is checked, not each connection. The first requests therefore still reach the other cluster; a lease or
 //! a key that they create there ends with its ttl.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::mem;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use etcd_client::{Client, Error as ClientError, GetOptions, GetResponse, ResponseHeader, WatchOptions};
-use lock_core::backend::RequestLimit;
+use lock_core::Moment;
+use lock_core::backend::{Replacement, RequestLimit};
 use tokio::time::Instant;
 
 use crate::diagnosis::is_from_server;
@@ -19,6 +20,8 @@ pub(crate) struct Cluster {
     /// Set by the options, by the vote of the endpoints, or by the first answer of the only endpoint. It never changes,
     /// because a restored cluster looks like any other wrong one, and the old cluster may still have holders.
     pub(crate) id: OnceLock<u64>,
+    /// `None` if the options name the id, because a restart would then refuse another cluster, too.
+    pub(crate) replacement: Option<Replacement>,
     /// A key that every client of these locks may read. It need not exist.
     pub(crate) probe_key: String,
     /// All members share one request timeout, because every request waits for the same leader.
@@ -27,7 +30,8 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     pub(crate) fn new(id: Option<u64>, probe_key: String, request_timeout: RequestLimit) -> Arc<Self> {
-        Arc::new(Self { id: id.map_or_else(OnceLock::new, OnceLock::from), probe_key, request_timeout })
+        let replacement = id.is_none().then(Replacement::default);
+        Arc::new(Self { id: id.map_or_else(OnceLock::new, OnceLock::from), replacement, probe_key, request_timeout })
     }
 
     /// Reads from the member's own state. The key is new each time, because a proxy may cache such reads.
@@ -60,21 +64,23 @@ pub(crate) struct Membership {
     pub(crate) cluster: Arc<Cluster>,
     /// How messages name the endpoint.
     pub(crate) name: Arc<str>,
-    is_refused: AtomicBool,
+    /// When the last answer arrived, if it came from another cluster.
+    refused_at: Mutex<Option<Moment>>,
 }
 
 impl Membership {
     pub(crate) fn new(cluster: &Arc<Cluster>, name: Arc<str>) -> Arc<Self> {
-        Arc::new(Self { cluster: Arc::clone(cluster), name, is_refused: AtomicBool::new(false) })
+        Arc::new(Self { cluster: Arc::clone(cluster), name, refused_at: Mutex::default() })
     }
 
     /// Fails if an answer of this endpoint names another cluster. Logs each change.
     pub(crate) fn check(&self, header: Option<&ResponseHeader>) -> Result<(), Failure> {
         let Some(found) = header.map(ResponseHeader::cluster_id).filter(|id| *id != 0) else { return Ok(()) };
         let expected = *self.cluster.id.get_or_init(|| found);
-        let was_refused = self.is_refused.swap(found != expected, Ordering::Relaxed);
+        let was_refused = mem::replace(&mut *self.refused_at(), (found != expected).then(Moment::now)).is_some();
         let endpoint = &*self.name;
         if found == expected {
+            self.cluster.replacement.iter().for_each(Replacement::clear);
             if was_refused {
                 tracing::debug!(endpoint, "an endpoint leads to the right cluster again");
             }
@@ -89,6 +95,15 @@ impl Membership {
 
     /// Whether the last answer came from another cluster.
     pub(crate) fn is_refused(&self) -> bool {
-        self.is_refused.load(Ordering::Relaxed)
+        self.refused_at().is_some()
+    }
+
+    /// Whether the last answer came from another cluster, and not before `start`.
+    pub(crate) fn is_refused_since(&self, start: Moment) -> bool {
+        *self.refused_at() >= Some(start)
+    }
+
+    fn refused_at(&self) -> MutexGuard<'_, Option<Moment>> {
+        self.refused_at.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use etcd_client::{Client, ConnectOptions, Permission};
 use futures_util::FutureExt;
 use lock_core::backend::Backend;
-use lock_core::{Effect, Error, ErrorKind, Release, Result};
+use lock_core::{Effect, Error, ErrorKind, Moment, Release, Result};
 use lock_etcd::Etcd;
 use lock_testkit::fault::{Direction, Proxy, Request, WrongAddress};
 use lock_testkit::support::{acquire, eventually, fixed_claim, renewed_claim, soon};
@@ -170,6 +170,36 @@ async fn a_restored_cluster_is_refused_unless_it_has_the_same_id() {
     redirect(&proxy, &twin);
     let claim = renewed_claim("b", secs(600));
     eventually("the lock is granted again", async || matches!(new.try_acquire(&claim).await, Ok(Some(_)))).await;
+}
+
+/// A restart would choose the other cluster. That is right only if ours is gone, and its leases have ended.
+#[tokio::test]
+async fn a_client_asks_for_a_restart_only_when_most_endpoints_have_led_elsewhere_for_a_ttl() {
+    let (ours, other, ttl) = (one(), one(), secs(2));
+    let proxies = [proxy(&ours), proxy(&ours), proxy(&ours)];
+    let connect = async |options| Etcd::connect_with(proxies.iter().map(url), options).await.unwrap();
+    let (etcd, named) = (connect(patient()).await, connect(patient().with_cluster_id(id(&ours).await)).await);
+    let error = async |etcd: &Etcd| etcd.try_acquire(&renewed_claim("a", ttl)).await.unwrap_err();
+    let stays_an_outage = async |etcd: &Etcd| {
+        let end = Moment::now().saturating_add(ttl + ttl / 2);
+        eventually("the ttl has passed", async || {
+            let error = error(etcd).await;
+            assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
+            end.remaining().is_zero()
+        })
+        .await;
+    };
+    proxies[1..].iter().for_each(Proxy::refuse_connections);
+    proxies.iter().for_each(|proxy| redirect(proxy, &other));
+    stays_an_outage(&etcd).await;
+
+    let start = Moment::now();
+    proxies[1].accept_connections().unwrap();
+    let refused = eventually("the client gives up", async || error(&etcd).await.kind() == ErrorKind::Rejected);
+    tokio::join!(stays_an_outage(&named), async {
+        refused.await;
+        assert!(start.saturating_add(ttl) <= Moment::now());
+    });
 }
 
 /// Repeats a call that fails with its connection until its error contains `message`, and returns that error.

@@ -41,6 +41,7 @@ use tokio::time::sleep;
 use super::arrivals::{Arrival, Arrivals};
 use super::batch::{Batch, Call};
 use super::blockers::{Blockers, Searches};
+use super::presence::{Presence, lacks_tables};
 use super::renewals::{BATCH, Extension, Renewals, Renewed, Rows};
 use super::share::{Groups, entry, ignore_missing_function};
 use super::statements::Statements;
@@ -74,6 +75,7 @@ pub(crate) struct Table {
     /// Each grant carries this, so that its guard can fence a transaction.
     pub(crate) fence: Arc<FenceFunction>,
     pub(crate) upkeep: Arc<Upkeep>,
+    pub(super) presence: Presence,
     pub(super) arrivals: Arrivals,
     pub(super) acquires: Batch,
     pub(super) renewals: Renewals,
@@ -159,6 +161,7 @@ impl Table {
                 let arrival = Arrival { claim: claim.clone(), ttl, ticket };
                 self.arrivals.ask(&self.connections, &self.statements, arrival).await?
             };
+            self.presence.note_tables();
             is_repeated |= answer.is_repeated;
             let reply = answer.rows.first().map_or(Ok(None), Reply::read).map_err(Failure::Request).map_err(explain)?;
             match reply {
@@ -310,7 +313,13 @@ impl Table {
             token: stored(renew.grant.fencing_token),
         }));
         let answer = self.renewals.run(&self.connections, &self.statements, rows, &extensions).await;
-        let answer = answer.map_err(|failure| explain(failure, NAME, "renew"));
+        let answer = answer.map_err(|failure| match explain(failure, NAME, "renew") {
+            error if lacks_tables(&error) => {
+                Error::new(ErrorKind::Lost, Effect::None, NAME, "renew", "the table of the lock is gone")
+                    .with_source(error)
+            }
+            error => error,
+        });
         self.upkeep.run_if_due(0);
         let renewals = extensions.iter().zip(ttls).map(|(Extension { key, id, .. }, ttl)| {
             let renewal = || {

@@ -43,10 +43,8 @@ use super::statements::Statements;
 use crate::error::Failure;
 use crate::wire::connections::{Answer, Connections};
 use crate::wire::row::{id, stored};
+use crate::wire::statement::NO_FUNCTION;
 use crate::wire::value::Value;
-
-/// The SQLSTATE of a missing function.
-const NO_FUNCTION: &str = "42883";
 
 /// Whether the claim in a lock's row belongs to a group.
 pub(super) fn is_group(holder: &str) -> bool {

@@ -10,7 +10,7 @@ use super::client::row::Row;
 use super::login::Profile;
 use super::pool::{Checkout, Pool, Purpose, longest_wait};
 use super::server::{Server, Timeouts};
-use super::statement::{LOCK_TIMEOUT, Statement};
+use super::statement::{LOCK_TIMEOUT, NO_FUNCTION, Statement};
 use super::value::Value;
 use crate::error::Failure;
 
@@ -188,6 +188,10 @@ impl Connections {
         let Reservation { pool, purpose, began, mut checkout } = reserved;
         let (mut tries, mut is_repeated) = (1, false);
         let failure = loop {
+            let called_function = match sql {
+                Sql::Statement(statement, _) if self.has_pooler && statement.calls_function() => Some(statement),
+                _ => None,
+            };
             let sent_at = Moment::now();
             let failure = match self.send_within(request_timeout, &pool, &mut checkout, sql).await {
                 Ok(rows) => return Ok(Answer { sent_at, rows, is_repeated }),
@@ -199,7 +203,11 @@ impl Connections {
             }
             is_repeated |= failure.is_closed() || matches!(failure, Failure::Partial(_));
             let may_be_outdated = failure.is_closed() || failure.is_read_only();
-            let may_repeat = failure.may_be_repeated()
+            // The statement's own text needs no function, and shows whether the tables are gone, too.
+            let uncallable = called_function.filter(|_| failure.sqlstate().as_deref() == Some(NO_FUNCTION));
+            uncallable.inspect(|statement| statement.set_callable(false));
+            let may_repeat = uncallable.is_some()
+                || failure.may_be_repeated()
                 || matches!(failure, Failure::Outdated(_))
                 || may_be_outdated && checkout.was_open_before(began);
             if !may_repeat || tries == MAX_TRIES {

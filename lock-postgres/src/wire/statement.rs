@@ -8,6 +8,9 @@ use super::value::{self, Value};
 /// has locked our tables.
 pub(crate) const LOCK_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// The SQLSTATE for a function that does not exist.
+pub(crate) const NO_FUNCTION: &str = "42883";
+
 /// One statement. A direct connection prepares it. Behind a pooler, each request may run in a different session, so the
 /// client calls a stored function instead, or sends the text with its values filled in.
 #[derive(Debug)]
@@ -42,6 +45,11 @@ impl Statement {
     /// Whether the database has the function of this statement, as far as we know.
     pub(crate) fn is_callable(&self) -> bool {
         self.is_callable.load(Ordering::Relaxed)
+    }
+
+    /// Whether the SQL for a pooler is the call of a function.
+    pub(crate) fn calls_function(&self) -> bool {
+        self.function.is_some() && self.is_callable()
     }
 
     pub(crate) fn set_callable(&self, is_callable: bool) {

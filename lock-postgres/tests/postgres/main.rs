@@ -10,6 +10,7 @@ mod blockers;
 mod cancel;
 mod commits;
 mod connections;
+mod dropped;
 mod errors;
 mod fence;
 mod fence_statement;

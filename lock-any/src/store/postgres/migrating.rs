@@ -1,6 +1,8 @@
-//! Creates the functions for shared locks and permits when a claim first needs them. A database that an older client
-//! has set up lacks them. They are not created on connecting, because a user who needs only exclusive locks may lack
-//! the permission.
+//! Migrates when a claim finds that something is missing:
+//!
+//! - The tables, after the database has lost them. The backend refuses a claim only when their leases have ended.
+//! - The functions for shared locks and permits, in a database that an older client has set up. They are not created on
+//!   connecting, because a user who needs only exclusive locks may lack the permission.
 
 use std::time::Duration;
 
@@ -9,7 +11,7 @@ use lock_core::{Effect, Error, ErrorKind, LockKey, Mode, Release, Result};
 use lock_postgres::Lease;
 use lock_postgres::cli::log_out;
 
-use super::{as_owner, lacks_tables};
+use super::{as_owner, explain_migration, has_code, lacks_tables};
 
 #[derive(Debug)]
 pub(super) struct Migrating {
@@ -19,10 +21,17 @@ pub(super) struct Migrating {
 }
 
 impl Migrating {
-    /// Migrates if `claim` has failed because its function is missing. Otherwise returns `error`.
+    /// Migrates if `claim` has failed because a table or a function is missing. Otherwise returns `error`.
     async fn repair(&self, claim: &Claim, error: Error) -> Result<()> {
-        if claim.mode.is_exclusive() || !lacks_tables(&error) {
+        if error.kind() != ErrorKind::Rejected || !lacks_tables(&error) {
             return Err(error);
+        }
+        if has_code(&error, &["42P01"]) {
+            // A restart would fail in the same way, so a candidate waits until somebody else has created them.
+            let explain = |error| explain_migration(error).with_effect(Effect::None).with_key(&claim.key).temporary();
+            self.lease.migrate().await.map_err(explain)?;
+            tracing::warn!("the tables of the locks were gone, and have been created again");
+            return Ok(());
         }
         self.lease.migrate().await.map_err(|error| {
             if error.kind() != ErrorKind::Rejected || error.is_temporary() {

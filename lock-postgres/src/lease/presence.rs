@@ -1,0 +1,37 @@
+//! What it means that the tables are missing: they were never created, or they are gone with all their locks.
+
+use std::error::Error as _;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use lock_core::backend::{Claim, Replacement};
+use lock_core::{Error, ErrorKind};
+
+/// Whether this client has seen its tables.
+#[derive(Default)]
+pub(crate) struct Presence {
+    was_seen: AtomicBool,
+    replacement: Replacement,
+}
+
+impl Presence {
+    pub(super) fn note_tables(&self) {
+        self.was_seen.store(true, Ordering::Relaxed);
+        self.replacement.clear();
+    }
+
+    /// If the tables are gone, reports an outage until a lease like that of `claim` has ended. A program that created
+    /// them again sooner could acquire a lock whose holder has not noticed the loss.
+    pub(super) fn delay(&self, error: Error, claim: &Claim) -> Error {
+        if lacks_tables(&error) && self.was_seen.load(Ordering::Relaxed) {
+            return self.replacement.delay(error, claim.lease.ttl());
+        }
+        error
+    }
+}
+
+/// Whether a request has failed because a table (42P01) or its schema (3F000) does not exist.
+pub(super) fn lacks_tables(error: &Error) -> bool {
+    let refusal = error.source().and_then(|source| source.downcast_ref::<sqlx::Error>()?.as_database_error());
+    error.kind() == ErrorKind::Rejected
+        && matches!(refusal.and_then(|one| one.code()).as_deref(), Some("42P01" | "3F000"))
+}

@@ -1,0 +1,53 @@
+//! Tables that are dropped under their holders and waiters.
+
+use std::time::Duration;
+
+use lock_core::backend::{Backend as _, Renew};
+use lock_core::{ErrorKind, Mode, Moment, Release};
+use lock_testkit::support::{TEST_LIMIT, acquire, eventually, renewed_claim};
+
+use crate::fixture::{Fixture, patient};
+
+#[tokio::test]
+async fn a_holder_has_lost_its_lock() {
+    let fixture = Fixture::empty();
+    for (schema, reset) in
+        [(None, "DROP SCHEMA public CASCADE; CREATE SCHEMA public"), (Some("public"), "DROP SCHEMA public CASCADE")]
+    {
+        let mut held = Vec::new();
+        for has_pooler in [false, true] {
+            let options = schema.into_iter().fold(patient().with_pooler(has_pooler), |all, one| all.with_schema(one));
+            for mode in [Mode::Exclusive, Mode::permit(2).unwrap()] {
+                let lease = fixture.lease_with(options.clone()).await;
+                lease.migrate().await.unwrap();
+                let claim = renewed_claim(&format!("{}", held.len()), TEST_LIMIT).with_mode(mode);
+                held.push((acquire(&lease, &claim).await, lease));
+            }
+        }
+        fixture.server.query(reset).unwrap();
+        for (grant, lease) in held {
+            assert_eq!(lease.release(&grant).await.unwrap(), Release::NotHeld);
+            let error = lease.renew(&[Renew::new(&grant, TEST_LIMIT)]).await.remove(0).unwrap_err();
+            assert_eq!(error.kind(), ErrorKind::Lost, "{error}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_claim_is_refused_only_when_the_old_leases_have_ended() {
+    let (fixture, ttl) = (Fixture::start().await, Duration::from_millis(300));
+    for has_pooler in [false, true] {
+        let lease = fixture.lease_with(patient().with_pooler(has_pooler)).await;
+        let newcomer = fixture.lease_with(patient().with_pooler(has_pooler)).await;
+        acquire(&lease, &renewed_claim("a", TEST_LIMIT)).await;
+        fixture.server.query("DROP SCHEMA public CASCADE; CREATE SCHEMA public").unwrap();
+        let kind = async |ttl| lease.try_acquire(&renewed_claim("a", ttl)).await.unwrap_err().kind();
+        let start = Moment::now();
+        eventually("the claim is refused", async || kind(ttl).await == ErrorKind::Rejected).await;
+        assert!(start.saturating_add(ttl) <= Moment::now());
+        assert_eq!(kind(TEST_LIMIT).await, ErrorKind::Unavailable);
+        let error = newcomer.try_acquire(&renewed_claim("a", TEST_LIMIT)).await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Rejected, "a client that has never seen the tables: {error}");
+        lease.migrate().await.unwrap();
+    }
+}
