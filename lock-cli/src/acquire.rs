@@ -21,8 +21,8 @@ use lock_core::{ErrorKind, Lease, LockGuard, LockKey, LockSetGuard, Locks, Mode,
 
 pub(crate) use self::client::Client;
 use self::report::Report;
-use self::wait::Wait;
 pub(crate) use self::wait::{Schedule, Waiter};
+use self::wait::{Wait, timeout_of};
 use crate::failure::{Failure, NOT_OBTAINED, for_users};
 use crate::mode::ModeOptions;
 use crate::store::Store;
@@ -59,6 +59,9 @@ pub(crate) struct AcquireOptions {
     /// command gets SIGTERM before it is over.
     #[arg(long, value_name = "DURATION", value_parser = duration::parse_max_hold)]
     pub(crate) max_hold: Option<Duration>,
+    /// The part of `--wait` that was spent in waiting for the store.
+    #[arg(skip)]
+    pub(crate) waited: Duration,
 }
 
 /// The value of `--ttl`. Without the option, ZooKeeper keeps its default session, which most servers grant in full.
@@ -99,6 +102,11 @@ impl AcquireOptions {
         store
     }
 
+    /// The value of `--wait`, unless the command waits without a limit or not at all.
+    pub(crate) fn max_wait(&self) -> Option<Duration> {
+        self.wait.or(self.timeout).filter(|wait| !wait.is_zero())
+    }
+
     /// Returns the name by which other clients know this one. `command` is what runs under the lock, and `pid` the
     /// process that can be asked to release it. `command` must not contain arguments, which may be secret.
     pub(crate) fn label(&self, command: &str, pid: u32) -> String {
@@ -130,6 +138,8 @@ impl AcquireOptions {
         let modes = iter::once(self.mode.on(&**client.locks.backend())?).chain(iter::repeat(Mode::Exclusive));
         let limit = if self.no_wait { Some(Duration::ZERO) } else { self.wait.or(self.timeout) };
         let waits = limit != Some(Duration::ZERO);
+        let limit = limit
+            .map(|limit| if self.waited.is_zero() { limit } else { timeout_of(limit.saturating_sub(self.waited)) });
         let (mut locks, mut enclosed) = (Vec::new(), Vec::new());
         for lock in client.set(&Vec::from_iter(keys.iter().cloned().zip(modes)))?.locks() {
             locks.push((lock.key().clone(), lock.mode()));
@@ -197,7 +207,7 @@ impl AcquireOptions {
         let holder = found.filter(|found| found.held).map(|found| holder::name(&found));
         let is_known = holder.is_some();
         let holder = holder.unwrap_or_else(|| "another client".to_owned());
-        let message = match self.wait.or(self.timeout).filter(|wait| !wait.is_zero()) {
+        let message = match self.max_wait() {
             // Acquiring many keys can time out even if all of them are free.
             Some(wait) if count > 1 && !is_known => {
                 format!("the {count} locks were not obtained within {}; use a longer --wait", format_duration(wait))

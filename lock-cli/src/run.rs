@@ -9,6 +9,7 @@
 //! group of the command.
 
 mod command;
+mod connecting;
 mod descendants;
 mod events;
 mod held;
@@ -88,8 +89,9 @@ pub(crate) struct Options {
     /// After a loss, acquire the lock again and start the command again.
     #[arg(long, conflicts_with = "min_hold")]
     restart: bool,
-    /// With --restart, wait for a store that is down or full when hasp starts, instead of exiting with 69.
-    #[arg(long, requires = "restart")]
+    /// Wait for a store that is down or full when hasp starts, instead of exiting with 69. This time counts towards
+    /// --wait.
+    #[arg(long)]
     wait_for_store: bool,
     /// Run one string with `sh -c`.
     #[arg(long)]

@@ -4,6 +4,8 @@ use std::ffi::OsString;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
+use crate::log::{masked, passwords_in};
+
 /// Turns an error of clap into a sentence. `arguments` are those before the first `--`.
 pub(crate) fn sentence(error: &clap::Error, definition: &clap::Command, arguments: &[OsString]) -> String {
     let mut subcommands = arguments.iter().filter_map(|argument| definition.find_subcommand(argument));
@@ -52,11 +54,6 @@ pub(crate) fn sentence(error: &clap::Error, definition: &clap::Command, argument
              --at-most-once 2026-12-01 --keep 2d"
                 .to_owned()
         }
-        (ErrorKind::MissingRequiredArgument, Some(ContextValue::Strings(missing)))
-            if missing.iter().any(|name| name == "--restart") =>
-        {
-            "--wait-for-store needs --restart; add that option".to_owned()
-        }
         (ErrorKind::MissingRequiredArgument, Some(ContextValue::Strings(missing))) if name == "run" => {
             let missing =
                 missing.iter().map(|name| if name == "<KEY>" { "the name of the lock" } else { "the command" });
@@ -72,7 +69,22 @@ pub(crate) fn sentence(error: &clap::Error, definition: &clap::Command, argument
         }
         _ => without_usage(&error.render().to_string()),
     };
-    format!("{message}; see `{help}`")
+    format!("{}; see `{help}`", shortened(&message, arguments))
+}
+
+/// Leaves out the middle of a message that quotes a long argument. It first masks the passwords, because the log would
+/// not recognise a part of one.
+fn shortened(message: &str, arguments: &[OsString]) -> String {
+    const LONGEST: usize = 500;
+    const START: usize = 100;
+    const END: usize = 200;
+
+    let passwords: Vec<_> = arguments.iter().flat_map(|argument| passwords_in(&argument.to_string_lossy())).collect();
+    let chars: Vec<_> = masked(message, &passwords).chars().collect();
+    if chars.len() <= LONGEST {
+        return message.to_owned();
+    }
+    format!("{}...{}", String::from_iter(&chars[..START]), String::from_iter(&chars[chars.len() - END..]))
 }
 
 /// What to do instead of an option of `flock` that `hasp` lacks.

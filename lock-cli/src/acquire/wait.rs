@@ -84,7 +84,7 @@ impl<'a> Wait<'a> {
             if next == Next::Skip || self.poll(client).await? == Next::Skip {
                 return Ok(None);
             }
-            max_wait = self.max_wait.map(|max_wait| timeout_until(start.saturating_add(max_wait)));
+            max_wait = self.max_wait.map(|max_wait| timeout_of(start.saturating_add(max_wait).remaining()));
         }
     }
 
@@ -173,7 +173,6 @@ async fn acquire(
 
 /// The timeout of an acquisition, in whole milliseconds because errors name it. If the store might not answer in the
 /// time that is left, it is zero, which means one full attempt.
-fn timeout_until(end: Moment) -> Duration {
-    let rest = end.remaining();
+pub(super) fn timeout_of(rest: Duration) -> Duration {
     if rest.as_secs() < 2 { Duration::ZERO } else { Duration::new(rest.as_secs(), rest.subsec_millis() * 1_000_000) }
 }

@@ -27,6 +27,7 @@ Examples:
   HASP_STORE=redis://redis.internal
   PATH=/usr/local/bin:/usr/bin:/bin
   0 3 * * * hasp run -q --at-most-once $(date +\\%F) --keep 2d --wait 1h --max-hold 12h job -- ./job
+  # add --wait-for-store, so that the run also waits for a store that is down
   # for an hourly job, use $(date -u +\\%FT\\%HZ), because a local hour can repeat
 
   # two locks, without a deadlock

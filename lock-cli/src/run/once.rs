@@ -56,12 +56,17 @@ impl OnceOptions {
         }
     }
 
-    /// Returns the record of this run of `key`, if the options ask for one.
-    pub(super) fn record(&self, locks: &Locks, key: &LockKey) -> Result<Option<Record>, Failure> {
+    /// How long after the start of `hasp` the command may start. After `--keep`, the record of another machine may have
+    /// expired, so a later start could repeat the run.
+    pub(super) fn max_delay(&self) -> Option<Duration> {
+        self.keep.filter(|_| self.records_first())
+    }
+
+    /// Returns the record of this run of `key`, if the options ask for one. `hasp` has `waited` for the store.
+    pub(super) fn record(&self, locks: &Locks, key: &LockKey, waited: Duration) -> Result<Option<Record>, Failure> {
         let Some((id, keep)) = self.id().zip(self.keep) else { return Ok(None) };
         let record = locks.lock(key)?.once(id, keep)?.record_key().clone();
-        // After `keep`, the record of another machine may have expired, so a later start could repeat the run.
-        let latest_start = self.records_first().then(|| Moment::now().saturating_add(keep));
+        let latest_start = self.max_delay().map(|delay| Moment::now().saturating_add(delay.saturating_sub(waited)));
         let schedule = Schedule { record, keep, latest_start };
         Ok(Some(Record { key: key.clone(), id: id.to_owned(), schedule, records_first: self.records_first() }))
     }

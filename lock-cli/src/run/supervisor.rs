@@ -8,7 +8,6 @@ use std::io::{self, ErrorKind};
 use std::os::fd::RawFd;
 use std::time::Duration;
 
-use lock_core::cli::NO_DANGER;
 use lock_core::{Locks, Moment};
 use nix::sys::prctl::set_child_subreaper;
 use nix::sys::signal::{SigSet, Signal, kill};
@@ -16,6 +15,7 @@ use nix::unistd::{Pid, close, getpgid};
 use tokio::time::{sleep, timeout};
 
 use super::command::StartedCommand;
+use super::connecting::connect;
 use super::descendants;
 use super::events::{Event, Events, Exit};
 use super::held::Held;
@@ -110,22 +110,15 @@ enum Outcome {
 
 impl Supervisor {
     async fn run(mut self) -> Result<u8, Failure> {
-        let (mut store, waits) = (self.store.clone(), self.options.wait_for_store);
-        let connecting = async {
-            loop {
-                match store.connect().await {
-                    Err(failure) if waits && failure.is_temporary() => {
-                        tracing::warn!(name: NO_DANGER, "{failure}; trying again");
-                    }
-                    connected => return connected,
-                }
-                sleep(PAUSE).await;
-            }
-        };
-        let backend = match self.interruptible(connecting).await {
-            Ok(backend) => backend?,
+        let (mut store, options) = (self.store.clone(), self.options.clone());
+        let (backend, waited) = match self.interruptible(connect(&mut store, &options)).await {
+            Ok(connected) => connected?,
             Err(exit) => return Ok(exit.code()),
         };
+        // A standby gets the whole of `--wait` for each of its acquisitions.
+        if !options.restart {
+            self.options.acquire.waited = waited;
+        }
         let Options { acquire, once, key, .. } = &self.options;
         let label = acquire.label(&self.options.program_name(), self.launcher.as_raw() as u32);
         let mut client = acquire.client(&store, backend, &once.label(label, key));
@@ -138,7 +131,7 @@ impl Supervisor {
 
     async fn run_under_lock(&mut self, client: &mut Client) -> Result<u8, Failure> {
         let (acquire, key, keys) = (self.options.acquire.clone(), self.options.key.clone(), self.options.keys());
-        let record = self.options.once.record(&client.locks, &key)?;
+        let record = self.options.once.record(&client.locks, &key, acquire.waited)?;
         let waiter = if self.options.restart { Waiter::Standby } else { Waiter::Ordinary };
         let mut is_repeated = false;
         loop {

@@ -59,7 +59,6 @@ fn an_error_is_one_sentence_that_names_the_fix() {
         ("run", "the name of the lock and the command are missing"),
         ("run deploy --wiat 5s -- make", "a similar argument exists: '--wait'; see `hasp run --help`"),
         ("run my key -- make", "`key` is one word too many before `--`; write a key with spaces in quotes"),
-        ("run deploy --wait-for-store -- make", "--wait-for-store needs --restart"),
         ("run deploy", "write: hasp run KEY -- COMMAND; see `hasp run --help`"),
         ("run deploy make -j4", "write `--` before the command: hasp run KEY -- "),
     ] {

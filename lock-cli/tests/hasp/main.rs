@@ -42,5 +42,6 @@ mod status;
 mod stopping;
 mod stores;
 mod terminal;
+mod unattended;
 mod unlock;
 mod zookeeper_tls;

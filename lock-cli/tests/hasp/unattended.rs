@@ -1,0 +1,122 @@
+//! A `hasp` that nobody watches: its store is down at the start, comes back empty, or refuses it for a while.
+
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+use lock_testkit::fault::{Proxy, WrongAddress};
+use lock_testkit::{PostgresServer, RedisServer};
+
+use crate::program::{Running, hasp, run};
+use crate::servers::quick_etcd;
+
+const RESET: &str = "DROP SCHEMA public CASCADE; CREATE SCHEMA public";
+
+#[test]
+fn a_job_that_drops_the_table_of_its_lock_has_lost_it() {
+    let server = PostgresServer::start().unwrap();
+    let mut job = Running::start(hasp(&server.url(), "run k --ttl 1h -c").arg("echo runs; cat").stdin(Stdio::piped()));
+    assert_eq!(job.line(), "runs");
+    server.query(RESET).unwrap();
+    drop(job.take_input());
+    let ended = job.end();
+    assert!(ended.code == 76 && ended.messages.contains("was lost while the command ran"), "{ended:?}");
+}
+
+#[test]
+fn a_standby_creates_lost_tables_again_when_the_old_lease_has_ended() {
+    let server = PostgresServer::start().unwrap();
+    let (holder, input) = Running::hold(&server.url(), "k --ttl 9s");
+    let mut standby = Running::start(&mut hasp(&server.url(), "run k --restart --ttl 9s -- echo leads"));
+    standby.wait_for_message("waiting for `k`");
+    let start = Instant::now();
+    server.query(RESET).unwrap();
+    assert_eq!(standby.line(), "leads");
+    assert!(start.elapsed() >= Duration::from_secs(9));
+    standby.wait_for_message("have been created again");
+    assert_eq!(holder.end().code, 76);
+    drop(input);
+}
+
+#[test]
+fn a_standby_ends_when_another_etcd_cluster_has_answered_for_a_ttl() {
+    let [old, new] = [(); 2].map(|()| quick_etcd().members(1).start().unwrap());
+    let proxy = Proxy::start_opaque(old.member(0).addr()).unwrap();
+    let _held = Running::hold(&format!("etcd://{}", old.member(0).addr()), "k");
+    let standby = Running::start(&mut hasp(&format!("etcd://{}", proxy.addr()), "run k --restart --ttl 9s -- true"));
+    standby.wait_for_message("waiting for `k`");
+    let start = Instant::now();
+    proxy.set_server(new.member(0).addr());
+    proxy.cut_connections();
+    let ended = standby.end();
+    assert!(start.elapsed() >= Duration::from_secs(9));
+    assert!(ended.code == 69 && ended.messages.contains("restart this program"), "{ended:?}");
+}
+
+#[test]
+fn a_watch_ends_when_its_tables_are_gone() {
+    let server = PostgresServer::start().unwrap();
+    let mut watch = Running::start(&mut hasp(&server.url(), "status k --watch"));
+    assert!(watch.line().ends_with("k: free"));
+    server.query(RESET).unwrap();
+    assert_eq!(watch.end().code, 69);
+}
+
+#[test]
+fn waiters_outlast_a_refusal_and_say_so() {
+    let server = PostgresServer::start().unwrap();
+    let (holder, input) = Running::hold(&server.url(), "k --ttl 9s");
+    let grant = "GRANT SELECT, INSERT, UPDATE, DELETE ON hasp_lease, hasp_waiter TO app";
+    server.query(&format!("CREATE ROLE app LOGIN; {grant}")).unwrap();
+    let start = |options| Running::start(&mut hasp(&server.url_as("app"), &format!("run k {options} -- true")));
+    let waiters = ["--ttl 9s", "--wait 1h", "--restart"].map(start);
+    waiters.iter().for_each(|waiter| waiter.wait_for_message("waiting for `k`"));
+    server.query("REVOKE UPDATE ON hasp_lease FROM app").unwrap();
+    waiters.iter().for_each(|waiter| waiter.wait_for_message("the waiter keeps trying"));
+    assert_eq!(start("--wait 1h").end().code, 69, "its requests have never worked");
+    let quiet = start("--quiet --restart --wait 1h");
+    quiet.wait_for_message("permission denied");
+
+    server.query(grant).unwrap();
+    drop(input);
+    for program in waiters.into_iter().chain([quiet, holder]) {
+        assert_eq!(program.end().code, 0);
+    }
+}
+
+#[test]
+fn a_scheduled_run_waits_for_a_store_that_is_down_at_its_start() {
+    let server = RedisServer::start().unwrap();
+    server.kill().unwrap();
+    let start = |options| {
+        let line = format!("run k --wait-for-store --connect-limit 1s --wait 1h {options} -- echo runs");
+        Running::start(&mut hasp(&server.url(), &line))
+    };
+    let jobs = ["--ttl 1m", "--at-most-once 1 --keep 2d"].map(start);
+    jobs.iter().for_each(|job| job.wait_for_message("trying again"));
+    server.restart().unwrap();
+    for mut job in jobs {
+        assert_eq!((job.line(), job.end().code), ("runs".to_owned(), 0));
+    }
+}
+
+#[test]
+fn the_wait_for_the_store_ends_with_wait_or_with_the_record() {
+    let closed = WrongAddress::closed().unwrap();
+    let start = |options| {
+        let line = format!("run k --wait-for-store --connect-limit 1s {options} -- true");
+        Running::start(&mut hasp(&format!("redis://{closed}"), &line))
+    };
+    for job in ["--wait 3s", "-w 3 --restart", "--at-most-once 1 --keep 3s"].map(start) {
+        assert_eq!(job.end().code, 69);
+    }
+}
+
+#[test]
+fn an_error_shortens_a_long_argument_without_showing_its_password() {
+    let long = "k".repeat(120_000);
+    for arguments in [format!("status {long}"), format!("run k --label redis://:{long}@a -- true")] {
+        let ended = run("local", &arguments);
+        assert!(ended.code == 64 && ended.messages.len() < 500, "{:.600}", ended.messages);
+        assert_eq!(ended.messages.contains("kkk"), !arguments.contains("redis"), "{}", ended.messages);
+    }
+}
