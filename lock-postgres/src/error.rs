@@ -89,7 +89,8 @@ impl Failure {
         }
     }
 
-    /// Whether this is a failed login whose error contains `words`.
+    /// Whether this is a failed login whose error contains `words`. The server may translate its messages, so the
+    /// words should be those of a pooler or a library, or the name of a file.
     pub(crate) fn says(&self, words: &str) -> bool {
         matches!(self, Self::Connect(error) if error.to_string().contains(words))
     }
@@ -124,7 +125,15 @@ impl Failure {
         // The class 53 is a lack of connections, memory or disk space.
         let is_full = self.sqlstate().is_some_and(|code| code.starts_with("53"))
             || diagnosis::TOO_MANY_CLIENTS.iter().any(|words| self.says(words));
-        is_full || self.is_refused_secret() || self.says("shutting down")
+        let is_closed_to_logins = match self.sqlstate().as_deref() {
+            // A start and a shutdown share this code, so a translated message counts as a shutdown.
+            Some("57P03") => !diagnosis::NOT_STARTED.iter().any(|message| self.says(message)),
+            // The database does not allow connections.
+            Some("55000") => true,
+            // The words of a pooler.
+            _ => self.says("shutting down"),
+        };
+        is_full || self.is_refused_secret() || is_closed_to_logins
     }
 
     /// Whether a missing permission may be the cause. Without USAGE on a schema, its tables appear not to exist.

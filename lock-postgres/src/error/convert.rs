@@ -5,6 +5,7 @@ use std::error::Error;
 use std::{fmt, io};
 
 use sqlx::error::{DatabaseError, ErrorKind};
+use sqlx::postgres::PgDatabaseError;
 use tokio_postgres::error::DbError;
 
 pub(crate) fn convert(error: tokio_postgres::Error) -> sqlx::Error {
@@ -30,6 +31,15 @@ pub(crate) fn convert(error: tokio_postgres::Error) -> sqlx::Error {
 /// server's routine, because the text may be translated.
 pub(crate) fn unreplicated(notice: DbError) -> Option<sqlx::Error> {
     (notice.routine() == Some("SyncRepWaitForLSN")).then(|| Refusal(notice).into())
+}
+
+/// The source file of the server that has raised the error. Unlike the message, it is never translated.
+pub(super) fn source_file(error: &dyn DatabaseError) -> Option<&str> {
+    let path = match error.try_downcast_ref::<Refusal>() {
+        Some(refusal) => refusal.0.file(),
+        None => error.try_downcast_ref::<PgDatabaseError>()?.file(),
+    };
+    path?.rsplit(['/', '\\']).next()
 }
 
 #[derive(Debug)]

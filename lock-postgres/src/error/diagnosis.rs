@@ -1,9 +1,14 @@
 //! What the errors of the client, the server and a pooler mean for a lock.
+//!
+//! The server translates its messages (`lc_messages`). So its code and source file decide, and its words only refine
+//! the advice. Poolers do not translate.
 
 use std::io;
 
 use lock_core::{Advice, Effect, ErrorKind, Remedy};
 use sqlx::Error as SqlError;
+
+use super::convert::source_file;
 
 /// The SQLSTATE that `hasp_fence` raises if the lock is lost. PostgreSQL does not use the class HL.
 pub(crate) const FENCE_LOST: &str = "HL001";
@@ -28,6 +33,14 @@ pub(crate) const FULL_POOLER: &str = "if the server is up, all of the pooler's s
 /// How PgBouncer and Supavisor refuse a client beyond their limits.
 pub(super) const TOO_MANY_CLIENTS: &[&str] =
     &["no more connections", "client connections exceeded", "client connections reached", "max clients reached"];
+
+/// The untranslated refusals of a server that has no sessions, because it is starting or is a standby without reads.
+pub(super) const NOT_STARTED: &[&str] = &[
+    "the database system is starting up",
+    "the database system is in recovery mode",
+    "the database system is not yet accepting connections",
+    "the database system is not accepting connections",
+];
 
 const REFUSED_CERTIFICATE: &[&str] = &["client certificate", "certificate authentication failed"];
 
@@ -71,7 +84,7 @@ pub(crate) fn diagnose(error: &SqlError) -> Diagnosis {
                 let refused = Diagnosis::new(ErrorKind::Rejected, Effect::None, problem, remedy);
                 return Diagnosis { is_full: true, ..refused };
             }
-            let (kind, effect, remedy) = diagnose_code(&code, refusal.message());
+            let (kind, effect, remedy) = diagnose_code(&code, refusal.message(), source_file(&**refusal));
             Diagnosis::new(kind, effect, problem, remedy)
         }
         SqlError::Io(error) => diagnose_io(error),
@@ -191,14 +204,17 @@ fn remedy_if_full(code: &str, message: &str) -> Option<&'static str> {
         "54000" if message.contains("wraparound") => Some("run VACUUM in the database that the message names"),
         "54000" if message.contains("multixact") => Some("run VACUUM in all databases"),
         "54000" if message.contains("NOTIFY") => Some("end the long transaction of a session that has run LISTEN"),
+        "54000" => Some("the server has reached a limit, so see its log (it may need VACUUM)"),
         _ => None,
     }
 }
 
 /// The kind, the effect and the advice for an error of the server, by its SQLSTATE. A statement that fails has changed
 /// nothing, unless the server ended the connection: then the statement may have committed first.
-fn diagnose_code(code: &str, message: &str) -> (ErrorKind, Effect, Advice) {
+fn diagnose_code(code: &str, message: &str, file: Option<&str>) -> (ErrorKind, Effect, Advice) {
     use ErrorKind::{Backend, InvalidInput, Lost, Rejected, Unavailable, Unsupported};
+    // A pooler that forwards the refusal of a login leaves the file out.
+    let is_from = |name, words| file.map_or_else(|| message.contains(words), |file| file == name);
     let (kind, remedy) = match code {
         FENCE_LOST => (Lost, "roll the transaction back, and start again under a new guard".into()),
         SECOND_SET => {
@@ -215,7 +231,7 @@ fn diagnose_code(code: &str, message: &str) -> (ErrorKind, Effect, Advice) {
         }
         "25006" => (Unavailable, "it is a replica or read-only, so connect to the primary".into()),
         // A replica cannot read the table of the waiters, because that table is unlogged.
-        "0A000" if message.contains("during recovery") => {
+        "0A000" if is_from("plancat.c", "during recovery") => {
             (Unavailable, "it is a replica, so connect to the primary".into())
         }
         // The words of RDS Proxy.
@@ -244,10 +260,10 @@ fn diagnose_code(code: &str, message: &str) -> (ErrorKind, Effect, Advice) {
                           `Advisory` needs one for each lock)}";
             (Unavailable, Advice::about(Remedy::Code, advice))
         }
-        "55000" if message.contains("accepting connections") => {
+        "55000" if is_from("postinit.c", "accepting connections") => {
             (Unavailable, "try again later, or check the database's ALLOW_CONNECTIONS setting".into())
         }
-        "42704" | "22023" if message.contains("parameter") => (InvalidInput, "correct the `options` in the URL".into()),
+        "42704" | "22023" if is_from("guc.c", "parameter") => (InvalidInput, "correct the `options` in the URL".into()),
         "3F000" => {
             (Rejected, Advice::about(Remedy::Schema, "create this schema, or correct {`LeaseOptions::with_schema`}"))
         }
@@ -259,7 +275,7 @@ fn diagnose_code(code: &str, message: &str) -> (ErrorKind, Effect, Advice) {
         "42501" if message.contains("must be owner") => {
             (Rejected, Advice::about(Remedy::Migration, "run {`Lease::migrate`} as the user that created the tables"))
         }
-        "42501" if message.contains("for database") => (Rejected, "grant the user CONNECT on the database".into()),
+        "42501" if is_from("postinit.c", "for database") => (Rejected, "grant the user CONNECT on the database".into()),
         "42501" => (
             Rejected,
             "grant the user this permission (locks need SELECT, INSERT, UPDATE and DELETE on the tables)".into(),
@@ -273,7 +289,7 @@ fn diagnose_code(code: &str, message: &str) -> (ErrorKind, Effect, Advice) {
         "22P05" | "22021" => {
             (InvalidInput, "use a database in UTF-8, or names and labels that its encoding can represent".into())
         }
-        PROTOCOL if message.contains(ZERO_BYTE) => (InvalidInput, "use a label without zero bytes".into()),
+        PROTOCOL if is_from("pqformat.c", ZERO_BYTE) => (InvalidInput, "use a label without zero bytes".into()),
         PROTOCOL | INTERNAL => return diagnose_pooler(message),
         "26000" | "42P05" => {
             let advice = "a pooler is in front of the server, so use {`LeaseOptions::with_pooler(true)`}";

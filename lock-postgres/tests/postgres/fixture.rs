@@ -1,3 +1,4 @@
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -7,6 +8,8 @@ use lock_testkit::support::soon;
 use lock_testkit::{PgBouncer, PgBouncerBuilder, PostgresServer};
 use sqlx::postgres::PgConnectOptions;
 use sqlx::{ConnectOptions as _, PgConnection};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpListener;
 
 pub(crate) const MIGRATION_0_1_0: &str = include_str!("migration-0.1.0.sql");
 
@@ -132,4 +135,20 @@ pub(crate) fn patient() -> LeaseOptions {
 
 pub(crate) async fn lease_at(url: &str) -> Result<Lease> {
     Lease::connect_with(url, patient()).await
+}
+
+/// Answers each login without TLS with this error. `file` is the server's source file that raises it.
+pub(crate) async fn refusing(code: &str, message: &str, file: Option<&str>) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let file = file.map(|file| format!("F{file}\0")).unwrap_or_default();
+    let (addr, fields) = (listener.local_addr().unwrap(), format!("SFATAL\0C{code}\0M{message}\0{file}\0"));
+    let reply = [b"E", &u32::try_from(fields.len() + 4).unwrap().to_be_bytes()[..], fields.as_bytes()].concat();
+    tokio::spawn(async move {
+        while let Ok((mut client, _)) = listener.accept().await {
+            let length = client.read_u32().await.unwrap() as usize;
+            client.read_exact(&mut vec![0; length - 4]).await.unwrap();
+            client.write_all(&reply).await.unwrap();
+        }
+    });
+    addr
 }

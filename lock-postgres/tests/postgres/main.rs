@@ -17,6 +17,7 @@ mod fence_statement;
 mod fixture;
 mod hosts;
 mod isolation;
+mod languages;
 mod late;
 mod logging;
 mod logins;

@@ -1,6 +1,5 @@
 //! The refusals of the proxies of Neon, Supabase and RDS.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use lock_core::Effect;
@@ -8,25 +7,8 @@ use lock_core::ErrorKind::{InvalidInput, Rejected, Unavailable};
 use lock_core::backend::Backend as _;
 use lock_testkit::fault::Proxy;
 use lock_testkit::support::renewed_claim as claim;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpListener;
 
-use crate::fixture::{Fixture, lease_at};
-
-/// Answers each login without TLS with this error.
-async fn refusing(code: &str, message: &str) -> SocketAddr {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (addr, fields) = (listener.local_addr().unwrap(), format!("SFATAL\0C{code}\0M{message}\0\0"));
-    let reply = [b"E", &u32::try_from(fields.len() + 4).unwrap().to_be_bytes()[..], fields.as_bytes()].concat();
-    tokio::spawn(async move {
-        while let Ok((mut client, _)) = listener.accept().await {
-            let length = client.read_u32().await.unwrap() as usize;
-            client.read_exact(&mut vec![0; length - 4]).await.unwrap();
-            client.write_all(&reply).await.unwrap();
-        }
-    });
-    addr
-}
+use crate::fixture::{Fixture, lease_at, refusing};
 
 #[tokio::test]
 async fn a_proxy_that_refuses_a_login_that_has_worked_is_an_outage() {
@@ -42,7 +24,7 @@ async fn a_proxy_that_refuses_a_login_that_has_worked_is_an_outage() {
         let proxy = Proxy::start_opaque(fixture.server.addr()).unwrap();
         let url = fixture.server.url_at(proxy.addr()) + "?sslmode=disable";
         let running = lease_at(&url).await.unwrap();
-        proxy.set_server(refusing(code, message).await);
+        proxy.set_server(refusing(code, message, None).await);
         proxy.cut_connections();
         let error = lease_at(&url).await.unwrap_err();
         assert!(error.kind() == at_first && error.to_string().contains(advice), "{error}");
