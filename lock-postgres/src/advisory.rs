@@ -2,6 +2,7 @@
 
 mod algorithm;
 mod holders;
+mod pooler;
 mod session;
 
 use std::fmt;
@@ -38,8 +39,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// - **A connection that ends.** The server frees the lock at once, and the holder continues until its next
 ///   renewal. A firewall, a restart of the server or `idle_session_timeout` is enough.
 /// - **A pooler in transaction mode**, such as PgBouncer. The lock belongs to the server's session, which the pooler
-///   gives to another client after the statement. The holder may lose the lock then, and its release may reach
-///   another session. The release then has no effect, or frees another holder's lock.
+///   gives to another client after the statement. The constructors refuse such a pooler. If they miss it, a renewal or
+///   release that reaches another session fails, and the lock stays held. Session mode works.
 /// - **A failover.** Session locks are not replicated. If the former server keeps running, its holders and waiters
 ///   stay there.
 /// - **Two names with the same hash**, or another program that uses the same number. They exclude each other.
@@ -92,8 +93,8 @@ impl Advisory {
     ///
     /// # Errors
     ///
-    /// `InvalidInput` if the URL is not valid; `Unavailable` if the server does not answer; `Rejected` if it refuses
-    /// the user, the password or the database.
+    /// `InvalidInput` if the URL is not valid, or leads to a pooler in transaction mode; `Unavailable` if the server
+    /// does not answer; `Rejected` if it refuses the user, the password or the database.
     ///
     /// # Cancel safety
     ///
@@ -118,7 +119,13 @@ impl Advisory {
     async fn new(source: Source) -> Result<Self> {
         let server = Server::new(source, None, RequestLimit::new(REQUEST_TIMEOUT, true));
         let locks = SessionLocks { server, request_timeout: REQUEST_TIMEOUT };
-        locks.open().await.map_err(|failure| error::explain_connect(failure, NAME, &locks.server))?;
+        let first = locks.open().await.map_err(|failure| error::explain_connect(failure, NAME, &locks.server))?;
+        match pooler::shares_sessions(&locks, first).await {
+            Ok(true) => return Err(pooler::refused(&locks)),
+            Ok(false) => {}
+            // A pooler in session mode may have no second session to spare.
+            Err(failure) => tracing::debug!(?failure, "the mode of a pooler is unknown"),
+        }
         Ok(Self { locks })
     }
 

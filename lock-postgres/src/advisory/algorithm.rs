@@ -21,7 +21,7 @@ use tokio::sync::{Mutex, OnceCell};
 use tokio::time::Instant;
 
 use super::session::Session;
-use super::{Advisory, NAME, holders};
+use super::{Advisory, NAME, holders, pooler};
 use crate::error::{Failure, explain};
 use crate::wire::row::id;
 use crate::wire::server::Server;
@@ -147,7 +147,7 @@ impl SessionLocks {
             *kept = None;
             return Ok(false);
         }
-        answer.map_err(explain)
+        if answer.map_err(explain)? { Ok(true) } else { Err(pooler::moved(ErrorKind::Lost, "renew")) }
     }
 
     pub(super) async fn release(grant: &Grant) -> Result<Release> {
@@ -160,7 +160,8 @@ impl SessionLocks {
         );
         match session.ask(&release).await {
             Ok(true) => Ok(Release::Released),
-            Ok(false) => Ok(Release::NotHeld),
+            // The holder's own session has the lock for as long as it answers.
+            Ok(false) => Err(pooler::moved(ErrorKind::InvalidInput, "release").with_key(key)),
             // The server says that it has ended the session, and so the lock. If the connection closes without such an
             // error, the outcome is unknown, because the release may have been applied first.
             Err(failure) if failure.is_closed() && failure.sqlstate().is_some() => Ok(Release::NotHeld),

@@ -9,7 +9,7 @@ use lock_postgres::{Advisory, lab};
 use lock_testkit::PostgresServer;
 use lock_testkit::fault::{Proxy, Request};
 use lock_testkit::support::{acquire, eventually, renewed_claim as claim, soon};
-use sqlx::Executor as _;
+use sqlx::{Executor as _, PgPool};
 
 use crate::fixture::{BRIEF, Fixture, connect};
 
@@ -48,6 +48,60 @@ async fn a_replica_grants_no_lock() {
     let advisory = lab::with_request_limit(Advisory::connect(&replica.url()).await.unwrap(), LONG);
     let error = advisory.try_acquire(&claim("a", LONG)).await.unwrap_err();
     assert!(error.kind() == ErrorKind::Unavailable && error.to_string().contains("it is a replica"), "{error}");
+}
+
+#[tokio::test]
+async fn a_pooler_in_transaction_mode_is_refused() {
+    let fixture = Fixture::empty();
+    for round_robin in ["0", "1"] {
+        let pooler = fixture.pooler().config("server_round_robin", round_robin).start().unwrap();
+        // Two idle sessions, which two clients could get in turn.
+        let mut others = [connect(&pooler.url()).await, connect(&pooler.url()).await];
+        for sql in ["BEGIN", "COMMIT"] {
+            for other in &mut others {
+                other.execute(sql).await.unwrap();
+            }
+        }
+        // On a busy machine, a reply may be too late to count.
+        eventually("the pooler is named", async || {
+            let pool = PgPool::connect_lazy(&pooler.url()).unwrap();
+            [Advisory::connect(&pooler.url()).await, Advisory::from_pool(&pool).await].into_iter().all(|result| {
+                result
+                    .is_err_and(|error| error.kind() == ErrorKind::InvalidInput && error.to_string().contains("pooler"))
+            })
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn a_pooler_in_session_mode_works_even_with_one_session() {
+    let fixture = Fixture::empty();
+    for size in [1, 4] {
+        let pooler = fixture.pooler().session_mode().pool_size(size).start().unwrap();
+        let advisory = lab::with_request_limit(Advisory::connect(&pooler.url()).await.unwrap(), LONG);
+        let held = acquire(&advisory, &claim("a", LONG)).await;
+        assert_eq!(renew(&advisory, &held).await, Ok(()));
+        assert_eq!(advisory.release(&held).await.unwrap(), Release::Released);
+    }
+}
+
+#[tokio::test]
+async fn a_request_that_reaches_another_session_names_the_pooler() {
+    let fixture = Fixture::empty();
+    let pooler = fixture.pooler().start().unwrap();
+    let (address, advisory) = behind_proxy(&fixture.server).await;
+    let advisory = lab::with_request_limit(advisory, LONG);
+    address.set_server(pooler.addr());
+    let held = acquire(&advisory, &claim("a", LONG)).await;
+    assert!(advisory.try_acquire(&claim("a", LONG)).await.unwrap().is_none(), "the holder's session does not re-enter");
+    // It gets the pooler's only session, which has the lock.
+    let mut other = connect(&pooler.url()).await;
+    other.execute("BEGIN").await.unwrap();
+    let error = advisory.renew(&[Renew::new(&held, LONG)]).await.remove(0).unwrap_err();
+    assert!(error.kind() == ErrorKind::Lost && error.to_string().contains("pooler"), "{error}");
+    let error = advisory.release(&held).await.unwrap_err();
+    assert!(error.kind() == ErrorKind::InvalidInput && error.to_string().contains("pooler"), "{error}");
 }
 
 /// A forced release reads the process of the holder, and ends it a moment later.

@@ -7,7 +7,7 @@ use lock_testkit::history::Anomaly;
 use crate::contender::setup::Setup;
 use crate::deployment::Deployment;
 use crate::failure::Failure;
-use crate::scenario::Expected::Holds;
+use crate::scenario::Expected::{CannotApply, Holds};
 use crate::scenario::case::Case;
 use crate::scenario::steps::take_if_free;
 use crate::scenario::{Scenario, need};
@@ -28,7 +28,7 @@ pub(super) const POOLER: Scenario = Scenario {
     tolerated: &[Anomaly::RawOverlap],
     needs: &[need::POSTGRES.or("this pooler is for PostgreSQL only")],
     expected: &[
-        (Kind::ADVISORY, Holds("B finds that its session has the lock already; with more sessions, releases fail")),
+        (Kind::ADVISORY, CannotApply("the constructor refuses a pooler in transaction mode")),
         (Kind::POSTGRES, Holds("the lock is a row, and each request is a transaction of its own")),
     ],
     play: |case| pooler(case).boxed(),
