@@ -31,13 +31,24 @@ pub(super) const STRATEGIES: &[(&str, &str)] =
 
 /// Every user may read these settings, and the names of all tables. `twin_tables` are the tables of locks that have the
 /// same name in several schemas.
-const SETTINGS: &str = "SELECT current_setting('server_version') AS version,
+///
+/// Only a stream that replays the WAL can be promoted. A logical consumer has a database, and a backup replays nothing.
+/// Without `pg_read_all_stats` a user sees neither `state` nor `replay_lsn`, so only its name gives a backup away.
+const SETTINGS: &str = "WITH streams AS (
+        SELECT pid, r.application_name AS name, a.datid IS NULL AND CASE WHEN r.state IS NULL
+            THEN r.application_name !~ '^(pg_basebackup|pg_receivewal|barman_receive_wal|barman_streaming_backup)$'
+            ELSE r.replay_lsn IS NOT NULL END AS is_standby
+        FROM pg_stat_replication r JOIN pg_stat_activity a USING (pid)
+    )
+    SELECT current_setting('server_version') AS version,
     current_setting('server_version_num')::bigint AS version_number,
     pg_is_in_recovery() AS is_replica,
     current_setting('fsync')::boolean AS waits_for_disk,
-    (SELECT count(*) FROM pg_stat_replication) AS replicas,
-    (SELECT coalesce(string_agg(application_name, chr(10)), '') FROM pg_stat_replication) AS replica_names,
-    EXISTS (SELECT FROM pg_replication_slots WHERE slot_type = 'physical') AS has_slots,
+    (SELECT count(*) FROM streams WHERE is_standby) AS replicas,
+    (SELECT coalesce(string_agg(name, chr(10)), '') FROM streams WHERE is_standby) AS replica_names,
+    (SELECT coalesce(string_agg(name, chr(10)), '') FROM streams WHERE NOT is_standby) AS other_names,
+    EXISTS (SELECT FROM pg_replication_slots LEFT JOIN streams ON pid = active_pid
+        WHERE slot_type = 'physical' AND is_standby IS NOT FALSE) AS has_slots,
     current_setting('synchronous_standby_names') AS standby_names,
     (extract(epoch FROM current_setting('wal_sender_timeout')::interval) * 1000)::bigint AS sender_timeout,
     (SELECT string_agg(name, ', ' ORDER BY name) FROM (

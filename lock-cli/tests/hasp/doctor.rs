@@ -1,8 +1,9 @@
 //! `hasp doctor`, on every kind of store.
 
 use std::fs;
+use std::process::{Command, Stdio};
 
-use crate::program::{Outcome, hasp, outcome, run};
+use crate::program::{Outcome, Running, hasp, outcome, run};
 use crate::servers::{ZOOKEEPER, quick_etcd};
 use lock_testkit::fault::WrongAddress;
 use lock_testkit::support::block_until;
@@ -265,6 +266,9 @@ fn postgres_is_checked() {
     assert_eq!((report.dangers(), report.finding("wake-up").1), (vec![], "by polling"));
 
     let replica = PostgresServer::builder().config("fsync", "on").replica_of(&server).start().unwrap();
+    block_until("the replica has reported", || {
+        !server.query("SELECT pid FROM pg_stat_replication WHERE replay_lsn IS NOT NULL").unwrap().is_empty()
+    });
     let report = Report::of(&server.url());
     assert_eq!((report.finding("replication").0, report.finding("replication").1), ("note", "1 replica"));
     assert!(report.guarantee("postgres-lease").contains("unless a failover loses it"));
@@ -281,6 +285,36 @@ fn postgres_is_checked() {
     let careless = PostgresServer::start().unwrap();
     let report = Report::of(&careless.url());
     assert_eq!((report.dangers(), report.finding("persistence").2), (vec!["persistence"], "set fsync on"));
+}
+
+#[test]
+fn a_stream_of_postgres_that_cannot_be_promoted_is_no_replica() {
+    let server = PostgresServer::builder().config("wal_level", "logical").start().unwrap();
+    server.query("CREATE ROLE app LOGIN; CREATE SCHEMA AUTHORIZATION app").unwrap();
+    // The primary lists each connection for replication, whatever it goes on to read.
+    let stream = |parameters: &str| {
+        let mut psql = Command::new("psql");
+        psql.args(["-X", &format!("{}?{parameters}", server.url())]).stdin(Stdio::piped());
+        Running::start(&mut psql)
+    };
+    let _streams = ["replication=database", "replication=true&application_name=pg_receivewal"].map(stream);
+    block_until("both are listed", || server.query("SELECT pid FROM pg_stat_replication").unwrap().len() == 2);
+    // The second user does not see the state of a stream.
+    let stores = [server.url(), server.url_as("app") + "?schema=app"];
+    for store in &stores {
+        assert_eq!(Report::of(store).finding("replication"), ("ok", "none", ""));
+    }
+
+    let _replica = PostgresServer::builder().replica_of(&server).start().unwrap();
+    server.query("ALTER SYSTEM SET synchronous_standby_names = 'ANY 1 (*)'").unwrap();
+    server.query("SELECT pg_reload_conf()").unwrap();
+    let confirms = "SELECT pid FROM pg_stat_replication WHERE sync_state = 'quorum' AND replay_lsn IS NOT NULL";
+    block_until("the replica confirms commits", || !server.query(confirms).unwrap().is_empty());
+    for store in &stores {
+        let report = Report::of(store);
+        assert_eq!(report.finding("silent replica").1, "1 needed, 1 connected");
+        assert!(report.finding("replication").2.contains("list only replicas"), "{report:?}");
+    }
 }
 
 #[test]

@@ -29,7 +29,9 @@ pub(super) fn check(settings: &Row, store: &Postgres) -> Result<Vec<Finding>, Er
     let request_limit = store.options.request_limit;
     let mut findings = if let Some(standbys) = Standbys::parse(&listed, &connected) {
         let sender_timeout = Duration::from_millis(settings.try_get::<i64, _>("sender_timeout")?.unsigned_abs());
-        vec![synchronous(&found), standbys.finding(sender_timeout, request_limit)]
+        let others = Standbys::parse(&listed, &settings.try_get::<String, _>("other_names")?);
+        let lists_others = others.is_some_and(|others| others.connected > 0);
+        vec![synchronous(&found, lists_others), standbys.finding(sender_timeout, request_limit)]
     } else if replicas > 0 {
         let meaning = "the server does not wait for its replicas, so a failover may lose the last locks";
         let finding = Finding::note(CHECK, found, meaning).unless("a failover loses it");
@@ -46,12 +48,21 @@ pub(super) fn check(settings: &Row, store: &Postgres) -> Result<Vec<Finding>, Er
     Ok(findings)
 }
 
-/// Never "ok", because the server does not know what a failover tool will do.
-fn synchronous(replicas: &str) -> Finding {
-    let meaning = "each grant now waits for a replica, but a failover tool may turn that off, or promote another one";
+/// Never "ok", because the server does not know what a failover tool will do. `lists_others` is whether
+/// `synchronous_standby_names` also matches a stream that cannot be promoted.
+fn synchronous(replicas: &str, lists_others: bool) -> Finding {
+    let (meaning, fix) = match lists_others {
+        true => (
+            "a logical consumer or a backup may confirm a grant that no replica has",
+            "list only replicas in synchronous_standby_names, by their names",
+        ),
+        false => (
+            "each grant now waits for a replica, but a failover tool may turn that off, or promote another one",
+            "promote only a synchronous replica, and with Patroni set synchronous_mode_strict",
+        ),
+    };
     let finding = Finding::note(CHECK, format!("{replicas}, synchronous"), meaning);
-    let finding = finding.unless("a failover promotes a replica that lacks it");
-    finding.fix("promote only a synchronous replica, and with Patroni set synchronous_mode_strict")
+    finding.unless("a failover promotes a replica that lacks it").fix(fix)
 }
 
 /// The replicas for which a commit waits.
