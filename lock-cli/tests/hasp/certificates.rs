@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use lock_testkit::support::block_until;
 use lock_testkit::{Certificates, PostgresServer, RedisCluster, RedisSentinel, RedisServer, TempFolder};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, date_time_ymd};
 
@@ -107,6 +108,26 @@ fn a_cluster_and_sentinels_take_the_certificates_for_every_server() {
     let sentinel = RedisSentinel::builder().tls(&chain, files.own.key()).start().unwrap();
     sentinel.set_automatic_failover(false).unwrap();
     files.expect(&format!("rediss-sentinel://{}/{}{query}", first(sentinel.urls()), RedisSentinel::NAME), 0, "");
+}
+
+#[test]
+fn doctor_reaches_the_masters_of_a_cluster_by_the_names_that_they_announce() {
+    let files = Files::new();
+    let named = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+    files.write("named.crt", &named.cert.pem());
+    let cluster = RedisCluster::builder().tls(&named.cert.pem(), &named.signing_key.serialize_pem()).start().unwrap();
+    cluster.set_automatic_failover(false).unwrap();
+    for node in cluster.iter() {
+        node.command::<()>(&["CONFIG", "SET", "cluster-announce-hostname", "localhost"]).unwrap();
+        node.command::<()>(&["CONFIG", "SET", "cluster-preferred-endpoint-type", "hostname"]).unwrap();
+    }
+    block_until("the first node knows all names", || {
+        cluster[0].command::<String>(&["CLUSTER", "NODES"]).unwrap().lines().all(|node| node.contains(",localhost"))
+    });
+    let store = cluster.urls()[0].replace("rediss:", "rediss-cluster:").replace("127.0.0.1", "localhost");
+    let doctor = files.hasp(&format!("{store}?sslrootcert=named.crt"), "doctor --json");
+    let report: serde_json::Value = serde_json::from_str(&doctor.output).expect(&doctor.messages);
+    assert_eq!(report["unchecked"], serde_json::json!([]), "{report}");
 }
 
 #[test]

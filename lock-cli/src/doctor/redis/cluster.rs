@@ -1,11 +1,11 @@
 //! The checks of a Redis Cluster.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use futures_util::future::{join_all, select_ok};
 use lock_any::store::redis::Access;
-use lock_redis::redis::{Client, RedisResult, cmd};
+use lock_redis::redis::{Client, RedisResult, Value, cmd, from_redis_value};
 
 use super::server::{Known, Place, Server, connect, setting};
 use super::{check_each, client_at, reason, unreachable, without_topology};
@@ -49,12 +49,15 @@ async fn layout(url: &str, access: &Access) -> RedisResult<Layout> {
     let client = Client::open(url)?;
     let mut connection = connect(&client, access).await?;
     let nodes: String = cmd("CLUSTER").arg("NODES").query_async(&mut connection).await?;
+    // CLUSTER NODES has the addresses that the nodes use among themselves, which a certificate need not name.
+    let slots: RedisResult<Vec<Vec<Value>>> = cmd("CLUSTER").arg("SLOTS").query_async(&mut connection).await;
+    let endpoints: HashMap<_, _> = slots.iter().flatten().filter_map(|range| endpoint(range)).collect();
     let (mut masters, mut replicas, mut failed, mut findings) = (Vec::new(), 0, Vec::new(), Vec::new());
     let mut assigned = 0;
     for node in nodes.lines() {
         // The id, the address, the flags, and from the ninth field on the slots.
         let fields: Vec<_> = node.split(' ').collect();
-        let [_, address, flags, ..] = *fields else {
+        let [id, address, flags, ..] = *fields else {
             findings.push(Finding::unchecked("topology", "a line of CLUSTER NODES is not understood"));
             continue;
         };
@@ -69,6 +72,7 @@ async fn layout(url: &str, access: &Access) -> RedisResult<Layout> {
         } else if fields.len() > 8 {
             assigned += fields[8..].iter().copied().filter_map(count_slots).sum::<usize>();
             // A master that has failed still has its slots, so it is checked, or reported as not checked.
+            let address = endpoints.get(id).map_or(address, String::as_str);
             match client_at(&client, address) {
                 Ok(master) => masters.push(master),
                 Err(error) => findings.push(unreachable(address, &error)),
@@ -88,6 +92,14 @@ async fn layout(url: &str, access: &Access) -> RedisResult<Layout> {
     };
     findings.insert(0, topology);
     Ok(Layout { findings, masters, replicas })
+}
+
+/// The id of the master in one range of CLUSTER SLOTS, and the `host:port` at which the locks reach it. The host is
+/// empty if they use that of the node that was asked.
+fn endpoint(range: &[Value]) -> Option<(String, String)> {
+    let master = range.get(2)?.as_sequence()?.get(..3)?.to_vec();
+    let (host, port, id): (Option<String>, u16, String) = from_redis_value(Value::Array(master)).ok()?;
+    Some((id, format!("{}:{port}", host.filter(|host| host != "?").unwrap_or_default())))
 }
 
 /// How many slots a field such as `0-5460` or `7` assigns. Returns `None` for a field in brackets, which names an open
