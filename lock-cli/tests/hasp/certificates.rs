@@ -1,6 +1,7 @@
 //! Private CAs and client certificates, on real servers.
 
 use std::fs;
+use std::io::{self, Write as _};
 
 use lock_testkit::support::block_until;
 use lock_testkit::{Certificates, PostgresServer, RedisCluster, RedisSentinel, RedisServer, TempFolder};
@@ -93,6 +94,15 @@ fn a_redis_and_a_redlock_take_a_private_ca_and_a_client_certificate() {
         ("sslcert=missing.crt", 64, "`missing.crt` of `sslcert`: No such file"),
     ] {
         files.expect(&format!("{url}?sslrootcert=ca.crt&{query}"), code, message);
+    }
+
+    for query in ["sslcert=/dev/stdin", "sslcert=/dev/stdin&sslkey=/dev/stdin"] {
+        let (pipe, mut input) = io::pipe().unwrap();
+        write!(input, "{}{}", files.own.server(), files.own.key()).unwrap();
+        drop(input);
+        let mut command = hasp(&format!("{url}?sslrootcert=ca.crt&{query}"), "status job");
+        let ended = command.current_dir(files.directory.path()).stdin(pipe).output().unwrap();
+        assert!(ended.stderr.is_empty() && !ended.stdout.is_empty(), "{ended:?}");
     }
 }
 

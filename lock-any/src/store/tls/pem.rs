@@ -26,7 +26,8 @@ pub(super) fn read_ca(file: &str) -> Result<String, String> {
 pub(super) fn read_client(file: &str, key_file: Option<&str>) -> Result<(String, String), String> {
     let (certificate, chain) = read_certificates(CERTIFICATE, file)?;
     let (parameter, key_file) = key_file.map_or((CERTIFICATE, file), |file| (KEY, file));
-    let text = read_pem(parameter, key_file)?;
+    // A pipe cannot be read twice.
+    let text = if key_file == file { certificate.clone() } else { read_pem(parameter, key_file)? };
     let problem = match PrivateKeyDer::from_pem_slice(text.as_bytes()) {
         _ if text.contains("ENCRYPTED") => "the key has a passphrase; remove that with `openssl pkey -in FILE`",
         Err(_) => "it contains no private key in PEM; name the file of the key with sslkey=FILE",
