@@ -1,11 +1,13 @@
 //! Finds and reads the kubeconfig as kubectl does.
 
-use std::net::IpAddr;
+mod proxy;
+
 use std::path::{self, Path, PathBuf};
 use std::{env, fs, io};
 
 use kube::Config;
-use kube::config::{KubeConfigOptions, Kubeconfig, KubeconfigError};
+use kube::config::{ExecAuthCluster, Kubeconfig, KubeconfigError};
+use pem::Pem;
 use secrecy::{ExposeSecret, SecretString};
 use serde_json::{Value, json};
 use serde_saphyr::DuplicateKeyPolicy;
@@ -34,20 +36,7 @@ pub(crate) async fn find(options: &KubernetesOptions) -> Result<Config, Problem>
             });
         }
     };
-    let kubeconfig = kubeconfig.map_err(|error| unreadable(&error))?;
-    let names_proxy = kubeconfig.clusters.iter().flat_map(|named| &named.cluster).any(|at| at.proxy_url.is_some());
-    let chosen = KubeConfigOptions { context: options.context.clone(), ..KubeConfigOptions::default() };
-    let mut config = Config::from_custom_kubeconfig(kubeconfig, &chosen).await.map_err(|error| unreadable(&error))?;
-    // As in kubectl, `HTTPS_PROXY` does not apply to a loopback address.
-    if !names_proxy && config.cluster_url.host().is_some_and(is_loopback) {
-        config.proxy_url = None;
-    }
-    if let Some(bare) = config.proxy_url.as_mut().filter(|proxy| proxy.scheme().is_none())
-        && let Ok(url) = format!("http://{bare}").parse()
-    {
-        *bare = url;
-    }
-    Ok(config)
+    kubeconfig.and_then(|all| select(all, options.context.as_deref())).map_err(|error| unreadable(&error))
 }
 
 /// Reads a file in UTF-8, or in UTF-16 as PowerShell writes it. Leaves out the byte order mark.
@@ -64,6 +53,35 @@ pub(crate) fn read_text(path: &Path) -> io::Result<String> {
     };
     let text = text.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "it is neither UTF-8 nor UTF-16"))?;
     Ok(text.trim_start_matches('\u{feff}').to_owned())
+}
+
+/// The cluster and the user of a context. `Config::from_custom_kubeconfig` is unsuitable, because it fails on many
+/// values of `NO_PROXY`.
+fn select(kubeconfig: Kubeconfig, context: Option<&str>) -> Result<Config, KubeconfigError> {
+    let Kubeconfig { current_context, contexts, clusters, auth_infos, .. } = kubeconfig;
+    let name = context.or(current_context.as_deref()).ok_or(KubeconfigError::CurrentContextNotSet)?;
+    let context = contexts.into_iter().find(|named| named.name == name).and_then(|named| named.context);
+    let context = context.ok_or_else(|| KubeconfigError::LoadContext(name.to_owned()))?;
+    let cluster = clusters.into_iter().find(|named| named.name == context.cluster).and_then(|named| named.cluster);
+    let cluster = cluster.ok_or(KubeconfigError::LoadClusterOfContext(context.cluster))?;
+    let user = auth_infos.into_iter().find(|named| Some(&named.name) == context.user.as_ref());
+
+    let cluster = ExecAuthCluster::try_from(&cluster)?;
+    let url = cluster.server.as_deref().ok_or(KubeconfigError::MissingClusterUrl)?;
+    let mut config = Config::new(url.parse().map_err(KubeconfigError::ParseClusterUrl)?);
+    if let Some(ca) = &cluster.certificate_authority_data {
+        let blocks = pem::parse_many(ca).map_err(KubeconfigError::ParseCertificates)?.into_iter();
+        config.root_cert = Some(blocks.filter(|block| block.tag() == "CERTIFICATE").map(Pem::into_contents).collect());
+    }
+    config.accept_invalid_certs = cluster.insecure_skip_tls_verify == Some(true);
+    config.tls_server_name.clone_from(&cluster.tls_server_name);
+    config.proxy_url =
+        proxy::find(cluster.proxy_url.clone(), &config.cluster_url).map_err(KubeconfigError::ParseProxyUrl)?;
+    config.auth_info = user.and_then(|named| named.auth_info).unwrap_or_default();
+    if let Some(plug_in) = config.auth_info.exec.as_mut().filter(|plug_in| plug_in.provide_cluster_info) {
+        plug_in.cluster = Some(cluster);
+    }
+    Ok(config)
 }
 
 /// Merges the files, and skips those that do not exist. Fails if none exists.
@@ -151,10 +169,6 @@ fn normalise(kubeconfig: &mut Kubeconfig, directory: &Path) {
             path(command);
         }
     }
-}
-
-fn is_loopback(host: &str) -> bool {
-    host == "localhost" || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
 }
 
 fn unreadable(error: &KubeconfigError) -> Problem {

@@ -15,6 +15,15 @@ fn store(namespace: &str) -> String {
     format!("kubernetes:{namespace}?kubeconfig={}", CLUSTER.kubeconfig().display())
 }
 
+/// Saves the administrator's kubeconfig with these fields of the cluster, and returns its store.
+fn store_with(directory: &TempFolder, fields: &Value) -> String {
+    let mut kubeconfig: Value = fs::read_to_string(CLUSTER.kubeconfig()).unwrap().parse().unwrap();
+    kubeconfig["clusters"][0]["cluster"].as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
+    let file = directory.path().join("kubeconfig");
+    fs::write(&file, kubeconfig.to_string()).unwrap();
+    format!("kubernetes:{}?kubeconfig={}", CLUSTER.new_namespace().unwrap(), file.display())
+}
+
 #[test]
 fn a_command_runs_under_the_lock_with_its_token_and_once_for_each_id() {
     let store = store(&CLUSTER.new_namespace().unwrap());
@@ -137,6 +146,26 @@ fn a_plug_in_has_the_connect_timeout_only_if_that_is_set() {
     let started = [start("slow", "sleep 5.5; exit 3", ""), start("hangs", "exec sleep 600", " --connect-limit 5s")];
     let [slow, hangs] = started.map(|running| running.end().messages);
     assert!(slow.contains("exit status: 3") && hangs.contains("took more than 5s"), "{slow}{hangs}");
+}
+
+#[test]
+fn no_proxy_exempts_from_the_proxy_of_the_environment_but_not_from_that_of_the_kubeconfig() {
+    let (directory, server) = (TempFolder::new("hasp-kubeconfig-").unwrap(), &CLUSTER.servers()[0]);
+    // A client that chooses this proxy fails at once.
+    let proxy_url = "ftp://127.0.0.1";
+    // This address leads to the same server, but is not a loopback address.
+    let remote = json!({ "server": server.url().replace("127.0.0.1", "0.0.0.0"), "tls-server-name": "127.0.0.1" });
+    for (cluster, exempt, is_direct) in [
+        (&remote, "other.test", false),
+        (&remote, "<local>, 0.0.0.0/8,", true),
+        (&remote, "localhost,*", true),
+        (&json!({}), "localhost,", true),
+        (&json!({ "proxy-url": proxy_url }), "127.0.0.1", false),
+    ] {
+        let mut command = hasp(&store_with(&directory, cluster), "run -n a -- true");
+        let ran = outcome(command.env("HTTPS_PROXY", proxy_url).env("NO_PROXY", "").env("no_proxy", exempt));
+        assert_eq!((ran.code == 0, ran.messages.contains("URL of the proxy")), (is_direct, !is_direct), "{ran:?}");
+    }
 }
 
 #[test]
