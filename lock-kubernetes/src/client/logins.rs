@@ -41,9 +41,23 @@ struct State {
 
 impl LoginCache {
     /// Logs in for the first time. Each login may take `max_wait`.
-    pub(super) async fn new(config: Config, max_wait: Duration) -> Result<Self, Problem> {
-        let first = timeout(max_wait.saturating_add(KILL_GRACE), log_in(config.clone(), max_wait));
-        let current = first.await.map_err(|_| Problem::slow_login(max_wait))??;
+    pub(super) async fn new(mut config: Config, max_wait: Duration) -> Result<Self, Problem> {
+        let log_in = |config| async move {
+            let login = timeout(max_wait.saturating_add(KILL_GRACE), log_in(config, max_wait));
+            login.await.map_err(|_| Problem::slow_login(max_wait))?
+        };
+        let user = &config.auth_info;
+        let has_certificate = user.client_certificate.is_some() || user.client_certificate_data.is_some();
+        let current = match log_in(config.clone()).await {
+            // kubectl skips the plug-in of a user with a certificate, so it may not even be installed. It is tried
+            // here, because the certificate may be only for a gateway in front of the server.
+            Err(problem) if has_certificate && config.auth_info.exec.take().is_some() => {
+                let error = problem.into_error("connect", None);
+                tracing::debug!(%error, "logging in with the client certificate alone");
+                log_in(config.clone()).await?
+            }
+            login => login?,
+        };
         let state = State { current, next: None, changed_at: Moment::now(), has_failed: false };
         Ok(Self { config, max_wait, state: Mutex::new(state) })
     }

@@ -107,6 +107,23 @@ async fn each_login_reaches_the_server_or_fails_with_its_cause() {
 }
 
 #[tokio::test]
+async fn a_user_with_a_certificate_needs_no_plug_in_but_uses_one_that_works() {
+    let (saved, (certificate, key)) = (Saved::new(), &*OLD_CERTIFICATE);
+    let with = |certificate: &str, key: &str, exec: Value| {
+        saved.write("certificate", certificate);
+        saved.write("key", key);
+        saved.list(text("", &json!({ "client-certificate": "certificate", "client-key": "key", "exec": exec })))
+    };
+    for command in ["./none", "false"] {
+        // The server knows this user, who has no permissions.
+        let error = with(certificate, key, json!({ "command": command })).await.unwrap_err();
+        assert!(error.to_string().contains("the permission `list` is missing"), "{error}");
+    }
+    let (unknown, printed) = (Certificates::new().unwrap(), json!({ "status": { "token": SHARED.token() } }));
+    with(unknown.server(), unknown.key(), json!({ "command": "echo", "args": [printed.to_string()] })).await.unwrap();
+}
+
+#[tokio::test]
 async fn a_proxy_gets_its_password_and_carries_the_requests() {
     let (saved, listener) = (Saved::new(), TcpListener::bind("127.0.0.1:0").await.unwrap());
     let line = format!("proxy-url: me:p%40ss@{}", listener.local_addr().unwrap());
