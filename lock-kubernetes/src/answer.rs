@@ -2,7 +2,7 @@ use std::fmt;
 use std::time::Duration;
 
 use http::StatusCode;
-use http::header::DATE;
+use http::header::{DATE, RETRY_AFTER};
 use http::response::Parts;
 use hyper::body::Bytes;
 use k8s_openapi::jiff::Timestamp;
@@ -16,6 +16,8 @@ pub(crate) struct Answer {
     pub(crate) code: StatusCode,
     /// The server's time, rounded down to a second.
     pub(crate) date: Option<Timestamp>,
+    /// The pause that a 429 asks for.
+    pub(crate) retry_after: Option<Duration>,
     pub(crate) body: Bytes,
     pub(crate) sent_at: Moment,
     pub(crate) took: Duration,
@@ -26,7 +28,17 @@ pub(crate) struct Answer {
 impl Answer {
     pub(crate) fn new(head: &Parts, body: Bytes, sent_at: Moment, effect: Effect) -> Self {
         let date = head.headers.get(DATE).and_then(|date| DateTimeParser::new().parse_timestamp(date.as_bytes()).ok());
-        Self { code: head.status, date, body, sent_at, took: Moment::now().saturating_duration_since(sent_at), effect }
+        let pause = head.headers.get(RETRY_AFTER).filter(|_| head.status == StatusCode::TOO_MANY_REQUESTS);
+        let retry_after = pause.and_then(|pause| pause.to_str().ok()?.parse().ok()).map(Duration::from_secs);
+        Self {
+            code: head.status,
+            date,
+            retry_after,
+            body,
+            sent_at,
+            took: Moment::now().saturating_duration_since(sent_at),
+            effect,
+        }
     }
 
     /// Whether the API server says that the Lease does not exist. The 404 of a proxy must not make a lock look free.
@@ -60,7 +72,8 @@ mod tests {
         let is_conflict = |details| {
             let body = json!({ "kind": "Status", "code": 409, "details": details }).to_string().into();
             let (code, sent_at) = (StatusCode::CONFLICT, Moment::now());
-            Answer { code, date: None, body, sent_at, took: Duration::ZERO, effect: Effect::Unknown }.is_conflict()
+            Answer { code, date: None, retry_after: None, body, sent_at, took: Duration::ZERO, effect: Effect::Unknown }
+                .is_conflict()
         };
         assert!(is_conflict(json!({ "group": "coordination.k8s.io", "kind": "leases" })));
         assert!(!is_conflict(json!({ "kind": "resourcequotas" })));

@@ -12,6 +12,7 @@ use lock_core::cli::NO_DANGER;
 use lock_core::{Effect, ErrorKind, Moment};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use tokio::time::sleep;
 
 use crate::allowed::AllowedRequests;
 use crate::answer::Answer;
@@ -58,7 +59,7 @@ impl Api {
             version: OnceLock::new(),
             version_warning: Once::new(),
         };
-        match api.check(options.first_request_timeout()).await {
+        match api.repeat_if_throttled(|| api.check(options.first_request_timeout())).await {
             // A webhook that is down may block all writes. If reads work, connect anyway, so that a candidate can wait.
             // This hides no missing namespace, because the server checks that before it calls the webhooks.
             Err(problem) if problem.may_be_webhook && api.answers_reads().await => Ok(api),
@@ -69,6 +70,22 @@ impl Api {
 
     pub(crate) fn server(&self) -> &str {
         &self.client.server
+    }
+
+    /// Repeats a call once if the server throttles it, and asks for a pause within the request timeout. A throttled
+    /// request is not applied, and each new request has its own `sent_at`.
+    ///
+    /// This is not for renewals and releases. The driver repeats those sooner, and a pause could outlast their lease.
+    pub(crate) async fn repeat_if_throttled<T, F>(&self, call: impl Fn() -> F + Send) -> Result<T, Problem>
+    where
+        F: Future<Output = Result<T, Problem>> + Send,
+    {
+        let pause = match call().await {
+            Err(Problem { retry_after: Some(pause), .. }) if pause <= self.client.request_limit => pause,
+            outcome => return outcome,
+        };
+        sleep(pause).await;
+        call().await
     }
 
     /// Checks the address, the login and the namespace, by a dry run of a write. A read would not tell a missing
@@ -281,7 +298,9 @@ impl Api {
     }
 
     fn refusal(&self, answer: &Answer) -> Problem {
-        Problem::of_answer(answer.code, &answer.body, self.server(), &self.namespace, answer.effect)
+        let mut problem = Problem::of_answer(answer.code, &answer.body, self.server(), &self.namespace, answer.effect);
+        problem.retry_after = answer.retry_after;
+        problem
     }
 
     fn leases(&self) -> String {

@@ -162,7 +162,8 @@ impl Kubernetes {
     ///
     /// Cancel safe: it stores nothing.
     pub async fn diagnose(&self) -> Result<Diagnosis> {
-        Diagnosis::read(&self.0.api).await.map_err(|problem| problem.into_error("diagnose", None))
+        let api = &self.0.api;
+        api.repeat_if_throttled(|| Diagnosis::read(api)).await.map_err(|problem| problem.into_error("diagnose", None))
     }
 
     /// One attempt to acquire. `watch` has what earlier attempts of this wait have seen.
@@ -170,7 +171,7 @@ impl Kubernetes {
         claim.mode.check(self, "acquire").map_err(|error| error.with_key(&claim.key))?;
         let ttl = round_ttl(claim.lease.ttl(), "acquire", &claim.key)?;
         let Inner { api, clock_margin, cleanup, .. } = &*self.0;
-        self.call("acquire", &claim.key, async {
+        self.call_patiently("acquire", &claim.key, || async {
             let name = name::of(&claim.key);
             for _ in 0..ATTEMPTS {
                 let lease = match api.get(&name).await?.map(|record| watch.observe(record)) {
@@ -282,6 +283,21 @@ impl Kubernetes {
     ) -> Result<T> {
         self.0.calls.run(&self.0.api.client, requests).await.map_err(|problem| problem.into_error(operation, Some(key)))
     }
+
+    /// A [`call`](Self::call) that is [repeated if it is throttled](Api::repeat_if_throttled).
+    async fn call_patiently<T, F>(
+        &self,
+        operation: &'static str,
+        key: &LockKey,
+        requests: impl Fn() -> F + Send + Sync,
+    ) -> Result<T>
+    where
+        F: Future<Output = Result<T, Problem>> + Send,
+    {
+        let Inner { api, calls, .. } = &*self.0;
+        let outcome = api.repeat_if_throttled(|| calls.run(&api.client, requests())).await;
+        outcome.map_err(|problem| problem.into_error(operation, Some(key)))
+    }
 }
 
 #[async_trait]
@@ -355,7 +371,8 @@ impl Backend for Kubernetes {
     }
 
     async fn inspect(&self, key: &LockKey) -> Result<Inspection> {
-        let record = self.call("inspect", key, self.0.api.get(&name::of(key))).await?;
+        let name = name::of(key);
+        let record = self.call_patiently("inspect", key, || self.0.api.get(&name)).await?;
         Ok(record
             .filter(|record| record.is_held(self.0.clock_margin))
             .map(|held| held.inspection(self.0.clock_margin))
@@ -363,9 +380,9 @@ impl Backend for Kubernetes {
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<LockKey>> {
-        let (mut keys, mut next) = (Vec::new(), None);
+        let (api, all, mut keys, mut next) = (&self.0.api, ListParams::default(), Vec::new(), None);
         loop {
-            let page = self.0.api.list(&ListParams::default(), next).await;
+            let page = api.repeat_if_throttled(|| api.list(&all, next.clone())).await;
             let page = page.map_err(|problem| problem.into_error("list", None))?;
             let held = page.records.iter().filter(|record| record.is_held(self.0.clock_margin));
             keys.extend(held.filter_map(Record::key).filter(|key| key.as_str().starts_with(prefix)));
@@ -375,14 +392,15 @@ impl Backend for Kubernetes {
     }
 
     async fn force_release(&self, key: &LockKey) -> Result<Release> {
-        self.call("force_release", key, self.end_if(key, |record| record.is_held(self.0.clock_margin))).await
+        let is_held = |record: &Record| record.is_held(self.0.clock_margin);
+        self.call_patiently("force_release", key, || self.end_if(key, is_held)).await
     }
 
     async fn force_release_seen(&self, key: &LockKey, seen: &Inspection) -> Result<Release> {
         let is_seen = |record: &Record| {
             record.is_held(self.0.clock_margin) && record.inspection(self.0.clock_margin).has_grant_of(seen)
         };
-        self.call("force_release", key, self.end_if(key, is_seen)).await
+        self.call_patiently("force_release", key, || self.end_if(key, is_seen)).await
     }
 
     async fn close(&self) -> Result<()> {

@@ -27,6 +27,8 @@ pub(crate) struct Problem {
     pub(crate) is_forbidden: bool,
     /// Whether a webhook may be the cause: the request has timed out, or the server could not call a webhook.
     pub(crate) may_be_webhook: bool,
+    /// The pause that the server has asked for, if it has throttled the request.
+    pub(crate) retry_after: Option<Duration>,
     /// Whether the cause can end without a change to the client, provided that it has connected before.
     is_temporary: bool,
     /// Whether the login has failed, or a permission was revoked. Once the client has connected, that counts as an
@@ -45,6 +47,7 @@ impl Problem {
             effect,
             is_forbidden: false,
             may_be_webhook: false,
+            retry_after: None,
             is_temporary: false,
             is_about_access: false,
             message,

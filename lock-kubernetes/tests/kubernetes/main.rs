@@ -12,3 +12,4 @@ mod manual;
 mod other_writers;
 mod outages;
 mod slow;
+mod throttling;
