@@ -2,11 +2,14 @@
 
 mod proxy;
 
+use std::fs::File;
+use std::io::Read;
 use std::path::{self, Path, PathBuf};
-use std::{env, fs, io};
+use std::{env, io};
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use kube::Config;
-use kube::config::{ExecAuthCluster, Kubeconfig, KubeconfigError};
+use kube::config::{ExecAuthCluster, Kubeconfig, KubeconfigError, LoadDataError};
 use pem::Pem;
 use secrecy::{ExposeSecret, SecretString};
 use serde_json::{Value, json};
@@ -14,6 +17,10 @@ use serde_saphyr::DuplicateKeyPolicy;
 
 use crate::options::{KubernetesOptions, Source};
 use crate::problem::Problem;
+
+/// The most bytes in a kubeconfig, in a file that it names, or in the output of a plug-in. That is enough for thousands
+/// of clusters with their certificates.
+pub(crate) const MAX_SIZE: u64 = 32 << 20;
 
 /// Uses the named kubeconfig, those in `KUBECONFIG`, `~/.kube/config`, or else the pod's service account.
 /// `Config::infer` is unsuitable: if a kubeconfig is broken, it falls back to the service account, and so perhaps to
@@ -39,9 +46,19 @@ pub(crate) async fn find(options: &KubernetesOptions) -> Result<Config, Problem>
     kubeconfig.and_then(|all| select(all, options.context.as_deref())).map_err(|error| unreadable(&error))
 }
 
+/// Reads a file of at most [`MAX_SIZE`] bytes. A pipe or a device does not tell its size in advance.
+pub(crate) fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    if File::open(path)?.take(MAX_SIZE + 1).read_to_end(&mut bytes)? as u64 > MAX_SIZE {
+        let message = format!("it is larger than {} MiB; check that it is the right file", MAX_SIZE >> 20);
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
+    }
+    Ok(bytes)
+}
+
 /// Reads a file in UTF-8, or in UTF-16 as PowerShell writes it. Leaves out the byte order mark.
 pub(crate) fn read_text(path: &Path) -> io::Result<String> {
-    let bytes = fs::read(path)?;
+    let bytes = read_bytes(path)?;
     let wide = |unit: fn([u8; 2]) -> u16| match bytes.as_chunks() {
         (pairs, []) => char::decode_utf16(pairs.iter().copied().map(unit)).collect::<Result<String, _>>().ok(),
         _ => None,
@@ -63,9 +80,15 @@ fn select(kubeconfig: Kubeconfig, context: Option<&str>) -> Result<Config, Kubec
     let context = contexts.into_iter().find(|named| named.name == name).and_then(|named| named.context);
     let context = context.ok_or_else(|| KubeconfigError::LoadContext(name.to_owned()))?;
     let cluster = clusters.into_iter().find(|named| named.name == context.cluster).and_then(|named| named.cluster);
-    let cluster = cluster.ok_or(KubeconfigError::LoadClusterOfContext(context.cluster))?;
+    let mut cluster = cluster.ok_or(KubeconfigError::LoadClusterOfContext(context.cluster))?;
     let user = auth_infos.into_iter().find(|named| Some(&named.name) == context.user.as_ref());
 
+    // kube would read a file of any size.
+    if let (Some(file), None) = (cluster.certificate_authority.take(), &cluster.certificate_authority_data) {
+        let ca = read_bytes(file.as_ref()).map_err(|cause| LoadDataError::ReadFile(cause, file.into()));
+        let ca = ca.map_err(KubeconfigError::LoadCertificateAuthority)?;
+        cluster.certificate_authority_data = Some(BASE64_STANDARD.encode(ca));
+    }
     let cluster = ExecAuthCluster::try_from(&cluster)?;
     let url = cluster.server.as_deref().ok_or(KubeconfigError::MissingClusterUrl)?;
     let mut config = Config::new(url.parse().map_err(KubeconfigError::ParseClusterUrl)?);

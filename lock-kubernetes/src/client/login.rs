@@ -1,6 +1,5 @@
 //! The token or the certificate of a kubeconfig's user.
 
-use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
@@ -19,7 +18,7 @@ use tower::{BoxError, ServiceBuilder, ServiceExt};
 
 use super::dialer::{Dialer, Identity};
 use super::plug_in::{self, Credential};
-use crate::kubeconfig::read_text;
+use crate::kubeconfig::{read_bytes, read_text};
 use crate::problem::Problem;
 
 /// How often files are read again, and how long before its expiry a plug-in's credential is replaced.
@@ -120,8 +119,8 @@ fn clean(token: &str) -> Result<String, Problem> {
 fn stored_identity(user: &AuthInfo) -> Result<Option<Identity>, Problem> {
     let read = |field: &str, data: Option<&str>, file: Option<&str>| {
         let data = data.map(|data| BASE64_STANDARD.decode(data).map_err(|_| format!("`{field}-data` is not Base64")));
-        let file = || file.map(|file| fs::read(file).map_err(|cause| format!("cannot read `{file}`: {cause}")));
-        data.or_else(file).transpose().map_err(Problem::unusable)
+        let read = |file: &str| read_bytes(file.as_ref()).map_err(|cause| format!("cannot read `{file}`: {cause}"));
+        data.or_else(|| file.map(read)).transpose().map_err(Problem::unusable)
     };
     let chain = read("client-certificate", user.client_certificate_data.as_deref(), user.client_certificate.as_deref());
     let Some(chain) = chain? else { return Ok(None) };

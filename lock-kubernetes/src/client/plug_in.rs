@@ -8,11 +8,15 @@ use kube::config::{ExecConfig, ExecInteractiveMode};
 use lock_core::backend::timeout;
 use serde::Deserialize;
 use serde_json::json;
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncReadExt, copy, sink};
 use tokio::process::{Child, Command};
 use tokio::time::sleep;
 
+use crate::kubeconfig::MAX_SIZE;
 use crate::problem::Problem;
+
+/// How many bytes of a plug-in's standard error are kept for an error.
+const MAX_MESSAGES: u64 = 64 << 10;
 
 /// The status of an `ExecCredential`.
 #[derive(Default, Deserialize)]
@@ -39,14 +43,19 @@ pub(super) async fn run(plug_in: &ExecConfig, max_wait: Duration) -> Result<Cred
     };
     let mut child = command(program, plug_in).spawn().map_err(not_run)?;
     let mut stderr = Vec::new();
-    let Ok(output) = timeout(max_wait, output_of(&mut child, &mut stderr)).await else {
-        if child.start_kill().is_ok() {
-            drop(wait_for_exit(&mut child).await);
+    let (status, stdout) = match timeout(max_wait, output_of(&mut child, &mut stderr)).await {
+        Ok(Ok(Some(output))) => output,
+        Ok(Ok(None)) => {
+            kill(&mut child).await;
+            return Err(Problem::failed_login(format!("its plug-in printed more than {} MiB", MAX_SIZE >> 20)));
         }
-        // Quote the plug-in's messages, because it may have asked the user to do something.
-        return Err(Problem::slow_login(max_wait).quoting(&stderr));
+        Ok(Err(cause)) => return Err(not_run(cause)),
+        Err(_) => {
+            kill(&mut child).await;
+            // Quote the plug-in's messages, because it may have asked the user to do something.
+            return Err(Problem::slow_login(max_wait).quoting(&stderr));
+        }
     };
-    let (status, stdout) = output.map_err(not_run)?;
     if !status.success() {
         return Err(Problem::failed_plug_in(status, &stderr));
     }
@@ -54,24 +63,32 @@ pub(super) async fn run(plug_in: &ExecConfig, max_wait: Duration) -> Result<Cred
     printed.map(|printed| printed.status).map_err(|_| Problem::failed_login("its plug-in printed no ExecCredential"))
 }
 
-/// Does not wait for the end of the standard error, which a child process of the plug-in may keep open.
-async fn output_of(child: &mut Child, stderr: &mut Vec<u8>) -> io::Result<(ExitStatus, Vec<u8>)> {
-    let pipe = child.stderr.take();
+/// Returns `None` if the output is too large. Does not wait for the end of the standard error, which a child process of
+/// the plug-in may keep open.
+async fn output_of(child: &mut Child, stderr: &mut Vec<u8>) -> io::Result<Option<(ExitStatus, Vec<u8>)>> {
+    let pipe = child.stderr.take().map(|pipe| pipe.take(MAX_MESSAGES));
     let messages = async {
         if let Some(mut pipe) = pipe {
             while pipe.read_buf(stderr).await? > 0 {}
+            copy(pipe.get_mut(), &mut sink()).await?;
         }
         std::future::pending().await
     };
     let output = async {
-        let mut stdout = Vec::new();
-        child.stdout.take().expect("it is a pipe").read_to_end(&mut stdout).await?;
-        Ok((wait_for_exit(child).await?, stdout))
+        let (mut pipe, mut stdout) = (child.stdout.take().expect("it is a pipe").take(MAX_SIZE + 1), Vec::new());
+        pipe.read_to_end(&mut stdout).await?;
+        Ok(if pipe.limit() == 0 { None } else { Some((wait_for_exit(child).await?, stdout)) })
     };
     tokio::select! {
         biased;
         failed = messages => failed,
         output = output => output,
+    }
+}
+
+async fn kill(child: &mut Child) {
+    if child.start_kill().is_ok() {
+        drop(wait_for_exit(child).await);
     }
 }
 

@@ -124,6 +124,32 @@ async fn a_user_with_a_certificate_needs_no_plug_in_but_uses_one_that_works() {
 }
 
 #[tokio::test]
+async fn a_huge_file_or_output_is_refused() {
+    let saved = Saved::new();
+    saved.write("certificate", &OLD_CERTIFICATE.0);
+    let huge = saved.0.path().join("huge");
+    fs::File::create(&huge).unwrap().set_len((32 << 20) + 1).unwrap();
+    let options = KubernetesOptions::new().with_kubeconfig(&huge);
+    let mut errors = vec![Kubernetes::connect_with("default", options).await.unwrap_err()];
+    for kubeconfig in [
+        text("", &json!({})).replace("authority: ca", "authority: huge"),
+        text("", &json!({ "tokenFile": "huge" })),
+        text("", &json!({ "client-certificate": "huge", "client-key": "certificate" })),
+        text("", &json!({ "client-certificate": "certificate", "client-key": "huge" })),
+        text("", &json!({ "exec": { "command": "cat", "args": [huge] } })),
+    ] {
+        errors.push(saved.list(kubeconfig).await.unwrap_err());
+    }
+    for error in errors {
+        assert!(error.to_string().contains("than 32 MiB") && !error.is_temporary(), "{error}");
+    }
+    let noisy =
+        json!({ "command": "sh", "args": ["-c", "yes | head -c 1000000 >&2; exit 3"], "interactiveMode": "Never" });
+    let error = saved.list(text("", &json!({ "exec": noisy }))).await.unwrap_err().to_string();
+    assert!(error.contains("exit status: 3") && error.len() < 100_000, "{}", error.len());
+}
+
+#[tokio::test]
 async fn a_proxy_gets_its_password_and_carries_the_requests() {
     let (saved, listener) = (Saved::new(), TcpListener::bind("127.0.0.1:0").await.unwrap());
     let line = format!("proxy-url: me:p%40ss@{}", listener.local_addr().unwrap());
