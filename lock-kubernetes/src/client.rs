@@ -11,8 +11,8 @@ mod pool;
 
 use std::collections::VecDeque;
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use http::header::{ACCEPT, CONTENT_TYPE, USER_AGENT};
@@ -38,6 +38,10 @@ const LATE_WRITES: usize = 16;
 const FIRST_WRITE_SECS: u64 = 5;
 /// The most extra time that a write gets.
 const SLOWEST_WRITE_SECS: u64 = 8;
+
+/// These warnings appear once in a process, because a program may try to connect again and again.
+static UNCHECKED_WARNING: Once = Once::new();
+static PLAIN_WARNING: Once = Once::new();
 
 /// The HTTP client for one cluster.
 pub(crate) struct Client {
@@ -87,7 +91,20 @@ impl Client {
         };
         let server = format!("{scheme}://{host}{}", url.port().map(|port| format!(":{port}")).unwrap_or_default());
         let proxy = config.proxy_url.as_ref().and_then(Uri::host).map(|host| format!(" through the proxy {host}"));
+        let (has_tls, skips_check) = (scheme == "https", config.accept_invalid_certs);
         let logins = LoginCache::new(config, options.login_timeout()).await?;
+        if has_tls && skips_check {
+            UNCHECKED_WARNING.call_once(|| {
+                tracing::warn!(
+                    %server,
+                    "`insecure-skip-tls-verify` lets anyone pose as the API server; set `certificate-authority` instead"
+                );
+            });
+        } else if !has_tls && logins.last().sends_secret() {
+            PLAIN_WARNING.call_once(|| {
+                tracing::warn!(%server, "the login of the kubeconfig is sent without TLS; write https:// in `server`");
+            });
+        }
         let pool = Pool::new(format!("{server}{}", proxy.unwrap_or_default()), options.handshake_timeout());
         pool.open_first(&logins.last().dialer, options.request_limit).await?;
         let (request_limit, may_grow) = (options.request_limit, options.has_default_request_timeout());

@@ -169,6 +169,20 @@ fn no_proxy_exempts_from_the_proxy_of_the_environment_but_not_from_that_of_the_k
 }
 
 #[test]
+fn a_login_that_others_can_read_gets_one_warning_also_with_quiet() {
+    let directory = TempFolder::new("hasp-kubeconfig-").unwrap();
+    let plain = format!("http://{}", CLUSTER.servers()[0].plain_addr());
+    for (cluster, part) in [
+        (json!({ "insecure-skip-tls-verify": true }), "`insecure-skip-tls-verify`"),
+        (json!({ "server": plain, "insecure-skip-tls-verify": true }), "without TLS"),
+    ] {
+        let Outcome { code, messages, .. } = run(&store_with(&directory, &cluster), "run -q a -- true");
+        assert!(code == 0 && messages.contains(part) && messages.lines().count() == 1, "{part}: {messages}");
+        assert!(!messages.contains(CLUSTER.token()), "{messages}");
+    }
+}
+
+#[test]
 fn a_service_with_the_same_url_takes_turns_with_hasp() {
     crate::service::take_turns(&store(&CLUSTER.new_namespace().unwrap()));
 }

@@ -79,6 +79,11 @@ impl Login {
         })
     }
 
+    /// Whether requests carry a token or a password.
+    pub(super) const fn sends_secret(&self) -> bool {
+        self.authorization.is_some()
+    }
+
     /// Adds the server's host and path to a request, and the headers of this login.
     pub(super) async fn complete(&self, request: Request<String>) -> Result<Request<String>, Problem> {
         let layers = ServiceBuilder::new().layer(&self.base).option_layer(self.authorization.as_ref());
