@@ -3,6 +3,9 @@
 //! A manifest may overwrite the ttl in the Lease's spec, but does not know this annotation. The annotation's name
 //! contains the resource version before the write, so each write adds a new field. That matters before Kubernetes 1.25,
 //! where the server records the time of a write only if it adds or removes a field.
+//!
+//! On every server, the name is also how a waiter of 0.1.3 notices a renewal. If a name returned, that waiter could
+//! take a held lock. Without such a name, it would trust the ttl in the spec.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -59,6 +59,26 @@ async fn a_lease_of_somebody_else_is_cleared_and_keeps_their_fields() {
     assert_eq!(renew(&backend, &grant).await.unwrap_err().kind(), ErrorKind::Lost, "its claim has another grant");
 }
 
+/// A waiter of 0.1.3 takes a held lock if it finds the same name and ttl again, whatever it has missed in between.
+#[tokio::test]
+async fn the_name_of_the_annotation_with_the_ttl_never_returns() {
+    let namespace = Namespace::new();
+    namespace.apply("a", &json!({}));
+    let (backend, mut last) = (namespace.connect().await, 0);
+    for _ in 0..2 {
+        let grant = acquire(&backend, &fixed_claim("a", LONG)).await;
+        for _ in 0..3 {
+            let lease = namespace.lease("a");
+            let mut names = lease["metadata"]["annotations"].as_object().unwrap().keys();
+            let number: u64 = names.find_map(|name| name.strip_prefix("hasp/lease.")).unwrap().parse().unwrap();
+            assert!(number > last, "{lease}");
+            last = number;
+            renew(&backend, &grant).await.unwrap();
+        }
+        assert_eq!(backend.release(&grant).await.unwrap(), Release::Released);
+    }
+}
+
 #[tokio::test]
 async fn a_new_label_changes_neither_the_lock_nor_its_token() {
     let namespace = Namespace::new();
