@@ -22,6 +22,11 @@ use crate::address::hosts::Host;
 const MARK: &str = "/* hasp primary */ SELECT host(inet_server_addr()), inet_server_port(),
     pg_current_wal_insert_lsn()::text, pg_current_xact_id()::text";
 
+/// Makes the server flush its WAL, and so send it, without waiting for a replica. Only a commit that has changed data
+/// does that. A large object needs no table, and logical subscribers do not see it.
+const FLUSH: &str =
+    "/* hasp primary */ SELECT set_config('synchronous_commit', 'local', true), lo_unlink(lo_create(0))";
+
 /// The streams of physical replicas. This excludes backups, which replay nothing, and logical subscribers, which have a
 /// database. A user without `pg_read_all_stats` gets no rows.
 const STREAMS: &str = "FROM pg_stat_replication r JOIN pg_stat_activity a USING (pid)
@@ -43,6 +48,9 @@ pub(super) async fn is_streaming(
     let (ip, port, mark): (_, Option<i32>, String) = (parse(row.try_get(0)?), row.try_get(1)?, row.try_get(2)?);
     let own = addresses[primary].iter().find(|one| Some(one.ip()) == ip && Some(one.port().into()) == port);
     let Some(own) = own else { return Ok(false) };
+    if let Err(error) = client.text(FLUSH).await {
+        tracing::debug!(%error, "the proof of a replica has to wait for the WAL writer");
+    }
     let listed = addresses.iter().flatten().filter(|one| *one != own).copied().collect();
     let ask = format!("/* hasp primary */ SELECT host(r.client_addr), r.write_lsn > {} {STREAMS}", literal(&mark));
     loop {

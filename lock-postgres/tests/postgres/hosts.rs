@@ -8,7 +8,7 @@ use lock_core::ErrorKind;
 use lock_core::backend::{Backend as _, Renew};
 use lock_postgres::{Advisory, Lease};
 use lock_testkit::fault::{Proxy, WrongAddress};
-use lock_testkit::support::{acquire, block_until, eventually, renewed_claim as claim};
+use lock_testkit::support::{acquire, block_until, eventually, renewed_claim as claim, soon};
 use lock_testkit::{PgBouncer, PostgresServer};
 use sqlx::{Connection as _, PgConnection};
 
@@ -134,7 +134,9 @@ async fn a_full_server_or_pooler_may_hide_a_primary() {
 #[tokio::test]
 async fn a_full_host_is_passed_over_only_while_the_primary_proves_that_it_is_a_replica() {
     // It never drops a silent stream from its list.
-    let primary = PostgresServer::builder().config("wal_sender_timeout", "0").start().unwrap();
+    let primary = PostgresServer::builder().config("wal_sender_timeout", "0");
+    // These processes would flush the WAL too.
+    let primary = primary.config("autovacuum", "off").config("bgwriter_lru_maxpages", "0").start().unwrap();
     let (primary, stranger) = (Fixture::over(primary).await, Fixture::empty().server);
     primary.add_user("app");
     let replica = PostgresServer::builder().replica_of(&primary.server);
@@ -156,7 +158,12 @@ async fn a_full_host_is_passed_over_only_while_the_primary_proves_that_it_is_a_r
     let both = [primary.server.addr(), replica.addr()];
     assert!(is_refused(&both, LONG).await, "the user may not see the streams");
     primary.server.query("GRANT pg_read_all_stats TO app").unwrap();
-    connect(&both, LONG).await.unwrap();
+    // The proof must not wait for the WAL writer, whose delay may be longer than the request timeout.
+    let writer = primary.value("SELECT pid FROM pg_stat_activity WHERE backend_type = 'walwriter'").unwrap();
+    let signal = |name| Command::new("sh").args(["-c", &format!("kill -{name} {writer}")]).status().unwrap();
+    assert!(signal("STOP").success());
+    soon(connect(&both, LONG)).await.unwrap();
+    assert!(signal("CONT").success());
 
     assert!(is_refused(&[both[0], both[1], stranger.addr()], LONG).await, "one stream proves only one host");
     let tunnel = Proxy::start_opaque(both[0]).unwrap();
