@@ -149,7 +149,7 @@ fn a_plug_in_has_the_connect_timeout_only_if_that_is_set() {
 }
 
 #[test]
-fn no_proxy_exempts_from_the_proxy_of_the_environment_but_not_from_that_of_the_kubeconfig() {
+fn no_proxy_exempts_from_the_proxy_of_the_environment_and_from_that_of_the_kubeconfig() {
     let (directory, server) = (TempFolder::new("hasp-kubeconfig-").unwrap(), &CLUSTER.servers()[0]);
     // A client that chooses this proxy fails at once.
     let proxy_url = "ftp://127.0.0.1";
@@ -160,7 +160,8 @@ fn no_proxy_exempts_from_the_proxy_of_the_environment_but_not_from_that_of_the_k
         (&remote, "<local>, 0.0.0.0/8,", true),
         (&remote, "localhost,*", true),
         (&json!({}), "localhost,", true),
-        (&json!({ "proxy-url": proxy_url }), "127.0.0.1", false),
+        (&json!({ "proxy-url": proxy_url }), "127.0.0.1", true),
+        (&json!({ "proxy-url": proxy_url }), "other.test", false),
     ] {
         let mut command = hasp(&store_with(&directory, cluster), "run -n a -- true");
         let ran = outcome(command.env("HTTPS_PROXY", proxy_url).env("NO_PROXY", "").env("no_proxy", exempt));

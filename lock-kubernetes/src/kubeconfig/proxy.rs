@@ -7,18 +7,22 @@ use http::Uri;
 use http::uri::InvalidUri;
 use hyper_util::client::proxy::matcher::Matcher;
 
-/// `named` is the `proxy-url` of the kubeconfig, from which nothing exempts a server.
+/// `named` is the `proxy-url` of the kubeconfig. Unlike the proxy of the environment, it also serves a loopback address.
 pub(super) fn find(named: Option<String>, server: &Uri) -> Result<Option<Uri>, InvalidUri> {
     let variable = |names: [&str; 2]| names.iter().find_map(|name| env::var(name).ok().filter(|text| !text.is_empty()));
     let exempt = variable(["NO_PROXY", "no_proxy"]).unwrap_or_default();
-    let proxy = named.or_else(|| variable(["HTTPS_PROXY", "https_proxy"]).filter(|_| !is_exempt(server, &exempt)));
+    let proxy = named.or_else(|| variable(["HTTPS_PROXY", "https_proxy"]).filter(|_| !is_loopback(server)));
+    let proxy = proxy.filter(|_| !is_exempt(server, &exempt));
     proxy.map(|proxy| if proxy.contains("://") { proxy } else { format!("http://{proxy}") }.parse()).transpose()
 }
 
-fn is_exempt(server: &Uri, list: &str) -> bool {
+fn is_loopback(server: &Uri) -> bool {
     let host = server.host().unwrap_or_default().trim_matches(['[', ']']);
-    let is_loopback = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
-    is_loopback || list.split(',').map(str::trim).any(|entry| entry == "*" || matches(entry, server))
+    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
+}
+
+fn is_exempt(server: &Uri, list: &str) -> bool {
+    list.split(',').map(str::trim).any(|entry| entry == "*" || matches(entry, server))
 }
 
 /// Adds to the matcher of hyper what it does differently: ports, `*.`, and that `.a.b` does not cover `a.b` itself.
