@@ -27,7 +27,7 @@ use self::login::Login;
 use self::logins::LoginCache;
 use self::pool::{Connection, Pool};
 use crate::answer::Answer;
-use crate::kubeconfig;
+use crate::kubeconfig::Origin;
 use crate::options::KubernetesOptions;
 use crate::problem::Problem;
 
@@ -47,6 +47,7 @@ static PLAIN_WARNING: Once = Once::new();
 pub(crate) struct Client {
     /// The URL without a login, for messages.
     pub(crate) server: String,
+    pub(crate) origin: Arc<Origin>,
     logins: LoginCache,
     pool: Arc<Pool>,
     pub(crate) request_limit: Duration,
@@ -84,7 +85,7 @@ pub(crate) struct Events {
 impl Client {
     /// Logs in, and opens the first connection.
     pub(crate) async fn connect(options: &KubernetesOptions) -> Result<Self, Problem> {
-        let config = kubeconfig::find(options).await?;
+        let (origin, config) = Origin::read(options)?;
         let url = &config.cluster_url;
         let (Some(scheme @ ("http" | "https")), Some(host)) = (url.scheme_str(), url.host()) else {
             return Err(Problem::invalid("`server` in the kubeconfig must be a URL that begins with https://"));
@@ -110,7 +111,16 @@ impl Client {
         let (request_limit, may_grow) = (options.request_limit, options.has_default_request_timeout());
         let growth = RequestLimit::new(request_limit, may_grow);
         let last_write = may_grow.then(|| Arc::new(AtomicU64::new(FIRST_WRITE_SECS)));
-        Ok(Self { server, logins, pool, request_limit, growth, last_write, late_writes: watch::Sender::default() })
+        Ok(Self {
+            server,
+            origin,
+            logins,
+            pool,
+            request_limit,
+            growth,
+            last_write,
+            late_writes: watch::Sender::default(),
+        })
     }
 
     /// The longest that the reply to a read may take now.

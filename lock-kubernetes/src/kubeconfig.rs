@@ -1,5 +1,6 @@
 //! Finds and reads the kubeconfig as kubectl does.
 
+mod origin;
 mod proxy;
 
 use std::fs::File;
@@ -15,6 +16,7 @@ use secrecy::{ExposeSecret, SecretString};
 use serde_json::{Value, json};
 use serde_saphyr::DuplicateKeyPolicy;
 
+pub(crate) use self::origin::Origin;
 use crate::options::{KubernetesOptions, Source};
 use crate::problem::Problem;
 
@@ -24,8 +26,8 @@ pub(crate) const MAX_SIZE: u64 = 32 << 20;
 
 /// Uses the named kubeconfig, those in `KUBECONFIG`, `~/.kube/config`, or else the pod's service account.
 /// `Config::infer` is unsuitable: if a kubeconfig is broken, it falls back to the service account, and so perhaps to
-/// another cluster.
-pub(crate) async fn find(options: &KubernetesOptions) -> Result<Config, Problem> {
+/// another cluster. Also returns the name of the context.
+fn find(options: &KubernetesOptions) -> Result<(Config, Option<String>), Problem> {
     let named = env::var_os("KUBECONFIG").unwrap_or_default();
     let named: Vec<_> = env::split_paths(&named).filter(|path| !path.as_os_str().is_empty()).collect();
     let at_home = env::home_dir().map(|home| home.join(".kube/config"));
@@ -37,13 +39,15 @@ pub(crate) async fn find(options: &KubernetesOptions) -> Result<Config, Problem>
             at_home.ok_or(KubeconfigError::FindPath).and_then(|path| read(&path))
         }
         None => {
-            return Config::incluster().map_err(|error| {
+            return Config::incluster().map(|config| (config, None)).map_err(|error| {
                 let cause = format!("there is no kubeconfig, and no service account of a pod ({error})");
                 Problem::invalid(format!("{cause}; set KUBECONFIG"))
             });
         }
     };
-    kubeconfig.and_then(|all| select(all, options.context.as_deref())).map_err(|error| unreadable(&error))
+    let kubeconfig = kubeconfig.map_err(|error| unreadable(&error))?;
+    let context = options.context.clone().or_else(|| kubeconfig.current_context.clone());
+    Ok((select(kubeconfig, context.as_deref()).map_err(|error| unreadable(&error))?, context))
 }
 
 /// Reads a file of at most [`MAX_SIZE`] bytes. A pipe or a device does not tell its size in advance.
@@ -75,8 +79,8 @@ pub(crate) fn read_text(path: &Path) -> io::Result<String> {
 /// The cluster and the user of a context. `Config::from_custom_kubeconfig` is unsuitable, because it fails on many
 /// values of `NO_PROXY`.
 fn select(kubeconfig: Kubeconfig, context: Option<&str>) -> Result<Config, KubeconfigError> {
-    let Kubeconfig { current_context, contexts, clusters, auth_infos, .. } = kubeconfig;
-    let name = context.or(current_context.as_deref()).ok_or(KubeconfigError::CurrentContextNotSet)?;
+    let Kubeconfig { contexts, clusters, auth_infos, .. } = kubeconfig;
+    let name = context.ok_or(KubeconfigError::CurrentContextNotSet)?;
     let context = contexts.into_iter().find(|named| named.name == name).and_then(|named| named.context);
     let context = context.ok_or_else(|| KubeconfigError::LoadContext(name.to_owned()))?;
     let cluster = clusters.into_iter().find(|named| named.name == context.cluster).and_then(|named| named.cluster);

@@ -23,7 +23,7 @@ use lock_core::backend::{
     Backend, Claim, Exclusion, Expiry, Fencing, Grant, Guarantees, Inspection, NodeFailure, OwnerCheck, Renew, Renewal,
     Stop, Undone, WakeUp, async_trait,
 };
-use lock_core::{Effect, ErrorKind, FencingToken, LockKey, Release, Result};
+use lock_core::{Effect, ErrorKind, FencingToken, Lease, LockKey, Release, Result};
 use tokio::sync::Notify;
 
 use crate::api::{Api, Written};
@@ -171,7 +171,7 @@ impl Kubernetes {
         claim.mode.check(self, "acquire").map_err(|error| error.with_key(&claim.key))?;
         let ttl = round_ttl(claim.lease.ttl(), "acquire", &claim.key)?;
         let Inner { api, clock_margin, cleanup, .. } = &*self.0;
-        self.call_patiently("acquire", &claim.key, || async {
+        self.call_patiently("acquire", &claim.key, ttl, || async {
             let name = name::of(&claim.key);
             for _ in 0..ATTEMPTS {
                 let lease = match api.get(&name).await?.map(|record| watch.observe(record)) {
@@ -284,11 +284,13 @@ impl Kubernetes {
         self.0.calls.run(&self.0.api.client, requests).await.map_err(|problem| problem.into_error(operation, Some(key)))
     }
 
-    /// A [`call`](Self::call) that is [repeated if it is throttled](Api::repeat_if_throttled).
+    /// A [`call`](Self::call) that is [repeated if it is throttled](Api::repeat_if_throttled). If the cluster was
+    /// replaced, it asks for a restart only after `ttl`.
     async fn call_patiently<T, F>(
         &self,
         operation: &'static str,
         key: &LockKey,
+        ttl: Duration,
         requests: impl Fn() -> F + Send + Sync,
     ) -> Result<T>
     where
@@ -296,7 +298,7 @@ impl Kubernetes {
     {
         let Inner { api, calls, .. } = &*self.0;
         let outcome = api.repeat_if_throttled(|| calls.run(&api.client, requests())).await;
-        outcome.map_err(|problem| problem.into_error(operation, Some(key)))
+        api.client.origin.explain(outcome, operation, Some(key), ttl)
     }
 }
 
@@ -372,7 +374,7 @@ impl Backend for Kubernetes {
 
     async fn inspect(&self, key: &LockKey) -> Result<Inspection> {
         let name = name::of(key);
-        let record = self.call_patiently("inspect", key, || self.0.api.get(&name)).await?;
+        let record = self.call_patiently("inspect", key, Lease::default().ttl(), || self.0.api.get(&name)).await?;
         Ok(record
             .filter(|record| record.is_held(self.0.clock_margin))
             .map(|held| held.inspection(self.0.clock_margin))
@@ -383,7 +385,7 @@ impl Backend for Kubernetes {
         let (api, all, mut keys, mut next) = (&self.0.api, ListParams::default(), Vec::new(), None);
         loop {
             let page = api.repeat_if_throttled(|| api.list(&all, next.clone())).await;
-            let page = page.map_err(|problem| problem.into_error("list", None))?;
+            let page = api.client.origin.explain(page, "list", None, Lease::default().ttl())?;
             let held = page.records.iter().filter(|record| record.is_held(self.0.clock_margin));
             keys.extend(held.filter_map(Record::key).filter(|key| key.as_str().starts_with(prefix)));
             let Some(more) = page.next else { return Ok(keys) };
@@ -393,14 +395,14 @@ impl Backend for Kubernetes {
 
     async fn force_release(&self, key: &LockKey) -> Result<Release> {
         let is_held = |record: &Record| record.is_held(self.0.clock_margin);
-        self.call_patiently("force_release", key, || self.end_if(key, is_held)).await
+        self.call_patiently("force_release", key, Lease::default().ttl(), || self.end_if(key, is_held)).await
     }
 
     async fn force_release_seen(&self, key: &LockKey, seen: &Inspection) -> Result<Release> {
         let is_seen = |record: &Record| {
             record.is_held(self.0.clock_margin) && record.inspection(self.0.clock_margin).has_grant_of(seen)
         };
-        self.call_patiently("force_release", key, || self.end_if(key, is_seen)).await
+        self.call_patiently("force_release", key, Lease::default().ttl(), || self.end_if(key, is_seen)).await
     }
 
     async fn close(&self) -> Result<()> {

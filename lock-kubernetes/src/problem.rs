@@ -138,6 +138,11 @@ impl Problem {
         self.source.as_deref().is_some_and(|error| causes(error).any(<dyn StdError>::is::<rustls::Error>))
     }
 
+    /// Whether another login or CA could help.
+    pub(crate) fn is_about_credentials(&self) -> bool {
+        self.is_about_access || self.is_about_tls()
+    }
+
     /// kube cannot use the configuration.
     pub(crate) fn of_configuration(error: &kube::Error) -> Self {
         match error {

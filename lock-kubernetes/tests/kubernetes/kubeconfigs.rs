@@ -1,12 +1,14 @@
 //! Kubeconfigs, tokens and certificates as people and tools save them.
 
 use std::fs;
+use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use lock_core::Result;
 use lock_core::backend::Backend;
+use lock_core::{ErrorKind, Moment, Remedy, Result};
 use lock_kubernetes::{Kubernetes, KubernetesOptions};
-use lock_testkit::support::TEST_LIMIT;
+use lock_testkit::fault::Proxy;
+use lock_testkit::support::{TEST_LIMIT, eventually, fixed_claim};
 use lock_testkit::{Certificates, TempFolder};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, copy_bidirectional};
@@ -166,4 +168,34 @@ async fn a_proxy_gets_its_password_and_carries_the_requests() {
         listed = saved.list(text(&line, &json!({ "token": SHARED.token() }))) => listed.unwrap(),
     }
     assert!(head.starts_with(&format!("CONNECT {server} ")) && head.contains("Basic bWU6cEBzcw=="), "{head}");
+}
+
+#[tokio::test]
+async fn a_client_that_fails_asks_for_a_restart_only_if_its_context_has_changed() {
+    let (saved, ttl) = (Saved::new(), Duration::from_secs(2));
+    let proxy = Proxy::start_kubernetes(SHARED.servers()[0].plain_addr()).unwrap();
+    let direct = text("", &json!({ "token": SHARED.token() }));
+    let proxied = direct.replace(&SHARED.servers()[0].url(), &format!("http://{}", proxy.addr()));
+    saved.write("config", &proxied);
+    let options = KubernetesOptions::new().with_kubeconfig(saved.0.path().join("config"));
+    let backend = Kubernetes::connect_with("default", options.with_request_limit(TEST_LIMIT)).await.unwrap();
+    let error = async || backend.try_acquire(&fixed_claim("a", ttl)).await.unwrap_err();
+    proxy.refuse_connections();
+    proxy.cut_connections();
+
+    let other = "current-context: o\ncontexts:\n- { name: o, context: { cluster: o, user: u } }";
+    let cluster = "clusters:\n- { name: o, cluster: { server: 'https://other.test' } }";
+    saved.write("config", proxied.replace("current-context: c\ncontexts:", other).replace("clusters:", cluster));
+    let end = Moment::now().saturating_add(ttl * 2);
+    eventually("the ttl has passed", async || {
+        assert_eq!(error().await.kind(), ErrorKind::Unavailable);
+        end.remaining().is_zero()
+    })
+    .await;
+
+    let start = Moment::now();
+    saved.write("config", direct);
+    eventually("the client gives up", async || error().await.kind() == ErrorKind::Rejected).await;
+    assert!(start.saturating_add(ttl) <= Moment::now());
+    assert_eq!(error().await.advice().unwrap().remedy(), Some(Remedy::Restart));
 }
