@@ -19,6 +19,11 @@ pub async fn outdated(lease: &Lease) -> lock_core::Result<Vec<String>> {
     lease.outdated().await.map_err(|failure| explain(failure, crate::lease::NAME, "migrate"))
 }
 
+/// Tells a new client that an earlier one of its program has seen the tables. If they are missing, they were dropped.
+pub fn expect_tables(lease: &Lease) {
+    lease.table.presence.note_tables();
+}
+
 /// Closes the idle connections cleanly, because PgBouncer and servers with TLS log an error for a dropped connection.
 /// `Backend::close` leaves them open, because other locks may share the backend and need them for their renewals.
 pub async fn log_out(lease: &Lease) {

@@ -27,7 +27,7 @@ use sqlx::PgPool;
 use self::algorithm::Table;
 use self::arrivals::Arrivals;
 use self::batch::{Batch, Step};
-use self::presence::{Presence, lacks_tables};
+use self::presence::Presence;
 use self::renewals::Renewals;
 use self::share::is_group;
 use self::statements::Statements;
@@ -191,7 +191,7 @@ impl Lease {
             poll_interval,
             fence,
             upkeep,
-            presence: Presence::default(),
+            presence: Presence::new(names.schema()),
             arrivals: Arrivals::default(),
             acquires: Batch::new(Step::Acquire),
             renewals: Renewals::default(),
@@ -309,7 +309,7 @@ impl Backend for Lease {
 
     async fn release(&self, grant: &Grant) -> Result<Release> {
         match self.table.release(grant).await {
-            Err(error) if lacks_tables(&error) => Ok(Release::NotHeld),
+            Err(error) if self.table.is_gone(&error).await => Ok(Release::NotHeld),
             released => released,
         }
     }

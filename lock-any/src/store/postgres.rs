@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use lock_core::backend::Backend;
 use lock_core::{Advice, Effect, Error, ErrorKind, LockKey, Remedy, Result};
-use lock_postgres::cli::{outdated, parameter_names, remedy_if_unsupported};
+use lock_postgres::cli::{expect_tables, outdated, parameter_names, remedy_if_unsupported};
 use lock_postgres::{Lease, LeaseOptions};
 use sqlx::postgres::PgSslMode;
 
@@ -31,6 +31,7 @@ pub struct Postgres {
     url: Url,
     pub options: LeaseOptions,
     logs_out: bool,
+    has_connected: bool,
 }
 
 impl Postgres {
@@ -76,7 +77,7 @@ impl Postgres {
         if url.password_file.is_some() || url.secrets.is_some() {
             options = options.with_secrets(secrets::read(&url, &Files::default())?);
         }
-        Ok(Self { url, options, logs_out: limits.starts_quickly })
+        Ok(Self { url, options, logs_out: limits.starts_quickly, has_connected: false })
     }
 
     /// The URL for lock-postgres. It may contain a password.
@@ -111,14 +112,19 @@ impl Postgres {
         Ok(due)
     }
 
-    /// Connects, and creates the tables if they are missing: the user of a URL may have no other tool for this.
-    pub(super) async fn connect(&self) -> Result<Arc<dyn Backend>> {
+    /// Connects, and creates the tables if they are missing: the user of a URL may have no other tool for this. Only
+    /// the first connection does so at once. Tables that go missing later may have had holders.
+    pub(super) async fn connect(&mut self) -> Result<Arc<dyn Backend>> {
         let lease = self.open().await?;
-        let any = LockKey::new("hasp").expect("the name is short");
-        match lease.inspect(&any).await {
-            Err(error) if lacks_tables(&error) => lease.migrate().await.map_err(explain_migration)?,
-            found => drop(found?),
+        if self.has_connected {
+            expect_tables(&lease);
+        } else {
+            match lease.inspect(&LockKey::new("hasp").expect("the name is short")).await {
+                Err(error) if lacks_tables(&error) => lease.migrate().await.map_err(explain_migration)?,
+                found => drop(found?),
+            }
         }
+        self.has_connected = true;
         Ok(Arc::new(Migrating { lease, logs_out: self.logs_out }))
     }
 

@@ -41,7 +41,7 @@ use tokio::time::sleep;
 use super::arrivals::{Arrival, Arrivals};
 use super::batch::{Batch, Call};
 use super::blockers::{Blockers, Searches};
-use super::presence::{Presence, lacks_tables};
+use super::presence::Presence;
 use super::renewals::{BATCH, Extension, Renewals, Renewed, Rows};
 use super::share::{Groups, entry, ignore_missing_function};
 use super::statements::Statements;
@@ -75,7 +75,7 @@ pub(crate) struct Table {
     /// Each grant carries this, so that its guard can fence a transaction.
     pub(crate) fence: Arc<FenceFunction>,
     pub(crate) upkeep: Arc<Upkeep>,
-    pub(super) presence: Presence,
+    pub(crate) presence: Presence,
     pub(super) arrivals: Arrivals,
     pub(super) acquires: Batch,
     pub(super) renewals: Renewals,
@@ -313,13 +313,13 @@ impl Table {
             token: stored(renew.grant.fencing_token),
         }));
         let answer = self.renewals.run(&self.connections, &self.statements, rows, &extensions).await;
-        let answer = answer.map_err(|failure| match explain(failure, NAME, "renew") {
-            error if lacks_tables(&error) => {
-                Error::new(ErrorKind::Lost, Effect::None, NAME, "renew", "the table of the lock is gone")
-                    .with_source(error)
+        let answer = match answer.map_err(|failure| explain(failure, NAME, "renew")) {
+            Err(error) if self.is_gone(&error).await => {
+                Err(Error::new(ErrorKind::Lost, Effect::None, NAME, "renew", "the table of the lock is gone")
+                    .with_source(error))
             }
-            error => error,
-        });
+            answer => answer,
+        };
         self.upkeep.run_if_due(0);
         let renewals = extensions.iter().zip(ttls).map(|(Extension { key, id, .. }, ttl)| {
             let renewal = || {
@@ -406,6 +406,11 @@ impl Table {
             false => ignore_missing_function(self.connections.run(&self.statements.share.leave, &values).await),
         };
         left.map_err(|failure| explain(failure, NAME, operation).with_key(&claim.key))
+    }
+
+    /// Whether `error` shows that this table was dropped, and every lock with it.
+    pub(super) async fn is_gone(&self, error: &Error) -> bool {
+        self.presence.are_gone(error, &self.connections, &self.statements).await
     }
 
     pub(super) fn groups(&self) -> Groups<'_> {

@@ -6,15 +6,36 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use lock_core::backend::{Claim, Replacement};
 use lock_core::{Error, ErrorKind};
 
+use super::statements::Statements;
+use crate::wire::connections::Connections;
+use crate::wire::value::Value;
+
 /// Whether this client has seen its tables.
-#[derive(Default)]
 pub(crate) struct Presence {
+    /// The schema of the options.
+    schema: Option<String>,
     was_seen: AtomicBool,
     replacement: Replacement,
 }
 
 impl Presence {
-    pub(super) fn note_tables(&self) {
+    pub(super) fn new(schema: Option<&str>) -> Self {
+        Self {
+            schema: schema.map(str::to_owned),
+            was_seen: AtomicBool::new(false),
+            replacement: Replacement::default(),
+        }
+    }
+
+    /// Whether `error` shows that the tables are gone. If the server does not say otherwise, they count as gone.
+    pub(super) async fn are_gone(&self, error: &Error, connections: &Connections, statements: &Statements) -> bool {
+        let values = [Value::Optional(self.schema.as_deref()), Value::Boolean(connections.has_pooler())];
+        // Boxed, so that this rare request does not enlarge the future of every release.
+        lacks_tables(error)
+            && !Box::pin(connections.run(&statements.hidden, &values)).await.is_ok_and(|found| !found.rows.is_empty())
+    }
+
+    pub(crate) fn note_tables(&self) {
         self.was_seen.store(true, Ordering::Relaxed);
         self.replacement.clear();
     }
@@ -29,8 +50,8 @@ impl Presence {
     }
 }
 
-/// Whether a request has failed because a table (42P01) or its schema (3F000) does not exist.
-pub(super) fn lacks_tables(error: &Error) -> bool {
+/// Whether a request has failed because a table (42P01) or its schema (3F000) is missing or hidden.
+fn lacks_tables(error: &Error) -> bool {
     let refusal = error.source().and_then(|source| source.downcast_ref::<sqlx::Error>()?.as_database_error());
     error.kind() == ErrorKind::Rejected
         && matches!(refusal.and_then(|one| one.code()).as_deref(), Some("42P01" | "3F000"))

@@ -28,6 +28,7 @@ pub(crate) struct Statements {
     pub(crate) sweep: Statement,
     pub(crate) oldest: Statement,
     pub(crate) callable: Statement,
+    pub(crate) hidden: Statement,
     pub(crate) share: ShareStatements,
 }
 
@@ -78,6 +79,7 @@ impl Statements {
             end: statement("end", None, include_str!("../sql/end.sql")),
             sweep: statement("sweep", None, include_str!("../sql/sweep.sql")),
             oldest: statement("oldest", None, include_str!("../sql/oldest.sql")),
+            hidden: statement("hidden", None, include_str!("../sql/hidden.sql")),
             callable: statement("callable", None, include_str!("../sql/callable.sql")),
             share: ShareStatements {
                 acquire: statement("acquire", None, acquire),

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use lock_core::backend::{Backend as _, Renew};
 use lock_core::{ErrorKind, Mode, Moment, Release};
+use lock_postgres::Lease;
 use lock_testkit::support::{TEST_LIMIT, acquire, eventually, renewed_claim};
 
 use crate::fixture::{Fixture, patient};
@@ -49,5 +50,22 @@ async fn a_claim_is_refused_only_when_the_old_leases_have_ended() {
         let error = newcomer.try_acquire(&renewed_claim("a", TEST_LIMIT)).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Rejected, "a client that has never seen the tables: {error}");
         lease.migrate().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_table_that_the_user_cannot_see_for_a_while_is_not_gone() {
+    let fixture = Fixture::start().await;
+    fixture.add_user("app");
+    for has_pooler in [false, true] {
+        let lease =
+            Lease::connect_with(&fixture.server.url_as("app"), patient().with_pooler(has_pooler)).await.unwrap();
+        let grant = acquire(&lease, &renewed_claim("a", TEST_LIMIT)).await;
+        fixture.server.query("REVOKE USAGE ON SCHEMA public FROM PUBLIC").unwrap();
+        let error = lease.renew(&[Renew::new(&grant, TEST_LIMIT)]).await.remove(0).unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Rejected, "{error}");
+        lease.release(&grant).await.unwrap_err();
+        fixture.server.query("GRANT USAGE ON SCHEMA public TO PUBLIC").unwrap();
+        assert_eq!(lease.release(&grant).await.unwrap(), Release::Released);
     }
 }

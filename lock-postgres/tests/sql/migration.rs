@@ -78,3 +78,24 @@ async fn a_function_is_callable_only_in_its_schema_and_with_the_permission() {
         assert_eq!(session.answer_after(change, &callable).await, expected, "{schema} after {change}");
     }
 }
+
+#[tokio::test]
+async fn a_table_is_hidden_only_if_the_client_would_use_it() {
+    let session = Session::empty("hidden").await;
+    session.run("CREATE TABLE hidden_lease (); CREATE TABLE other ()").await;
+    let (stranger, elsewhere) = ("CREATE ROLE hidden; SET ROLE hidden", "SET search_path = public");
+    for (change, schema, has_pooler, expected) in [
+        ("", "NULL", "false", ""),
+        (stranger, "NULL", "false", "1"),
+        (&format!(r#"{stranger}; SET search_path = public, "$user""#), "NULL", "false", "1"),
+        (&format!("{stranger}; {elsewhere}"), "NULL", "false", ""),
+        (elsewhere, "NULL", "true", "1"),
+        (elsewhere, "'hidden'", "false", "1"),
+        ("", "'public'", "true", ""),
+        ("DROP TABLE hidden_lease", "'hidden'", "true", ""),
+    ] {
+        let hidden = statement(include_str!("../../src/sql/hidden.sql"), &[schema, has_pooler]);
+        let answer = session.answer_after(change, &hidden.replace("hasp_lease", "hidden_lease")).await;
+        assert_eq!(answer, expected, "{schema}, {has_pooler} after {change}");
+    }
+}

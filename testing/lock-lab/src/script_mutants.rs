@@ -52,6 +52,7 @@ const CRATES: [Crate; 3] = [
             ("/sweep.sql", "upkeep::"),
             ("/callable.sql", "migration::"),
             ("/functions.sql", "migration::"),
+            ("/hidden.sql", "migration::"),
             ("/schema.sql", "migration::"),
             ("/table.sql", "migration::"),
             (".sql", "requests::"),

@@ -95,11 +95,11 @@ impl Backend for Migrating {
     }
 
     async fn inspect(&self, key: &LockKey) -> Result<Inspection> {
-        self.lease.inspect(key).await
+        self.lease.inspect(key).await.map_err(until_repaired)
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<LockKey>> {
-        self.lease.list(prefix).await
+        self.lease.list(prefix).await.map_err(until_repaired)
     }
 
     async fn force_release(&self, key: &LockKey) -> Result<Release> {
@@ -116,4 +116,10 @@ impl Backend for Migrating {
         }
         self.lease.close().await
     }
+}
+
+/// Makes missing tables a temporary error, because the next claim of any client creates them. A program that only reads
+/// must not end for this: its restart would create them at once, while their holders may still work.
+fn until_repaired(error: Error) -> Error {
+    if lacks_tables(&error) { error.temporary() } else { error }
 }
