@@ -3,7 +3,7 @@
 use std::fmt;
 
 use lock_any::advice::{name_in_url, remedy, renamed};
-use lock_core::cli::is_worth_retrying;
+use lock_core::cli::{is_worth_retrying, may_need_new_login};
 use lock_core::{Error, ErrorKind, Remedy};
 
 /// The command line, a URL or a key is wrong. `EX_USAGE` of sysexits.h.
@@ -39,6 +39,11 @@ impl Failure {
     /// Whether a program that has connected, and runs until it is stopped, tries again.
     pub(crate) fn is_worth_retrying(&self) -> bool {
         self.cause.as_ref().is_some_and(|cause| is_worth_retrying(cause, true))
+    }
+
+    /// Whether a restart may bring a login that the store accepts.
+    pub(crate) fn may_need_new_login(&self) -> bool {
+        self.cause.as_ref().is_some_and(may_need_new_login)
     }
 
     /// Ends the program without a message.

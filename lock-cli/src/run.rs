@@ -90,7 +90,7 @@ pub(crate) struct Options {
     #[arg(long, conflicts_with = "min_hold")]
     restart: bool,
     /// Wait for a store that is down or full when hasp starts, instead of exiting with 69. This time counts towards
-    /// --wait.
+    /// --wait. Without --wait it is at most 3 minutes, and with --restart unlimited.
     #[arg(long)]
     wait_for_store: bool,
     /// Run one string with `sh -c`.

@@ -164,20 +164,25 @@ impl Error {
 
     /// Decides for every waiter whether it tries again. `has_worked` says that its requests have worked before.
     ///
-    /// The cause of a refusal or an unknown answer is then in the store or a proxy, and a restart would not cure it.
-    /// The exception is advice about something that a program does or reads when it starts.
+    /// The cause of a refusal or an unknown answer is then in the store or a proxy, and may pass. The exception is
+    /// advice that asks for a restart, or for a migration, which a program runs when it starts.
     pub(crate) fn is_worth_retrying(&self, has_worked: bool) -> bool {
-        use Remedy::{Authority, Certificate, Login, Migration, Restart};
-
-        let remedy = self.advice().and_then(Advice::remedy);
-        let needs_restart = matches!(remedy, Some(Restart | Migration | Login | Certificate | Authority));
+        let needs_restart = matches!(self.lasting_remedy(), Some(Remedy::Restart | Remedy::Migration));
         match self.kind() {
             ErrorKind::Unavailable => true,
-            ErrorKind::Rejected | ErrorKind::Backend => {
-                (has_worked || self.follows_wait()) && (self.is_temporary() || !needs_restart)
-            }
+            ErrorKind::Rejected | ErrorKind::Backend => (has_worked || self.follows_wait()) && !needs_restart,
             _ => false,
         }
+    }
+
+    /// Whether the store refuses a login that the client cannot replace. That may pass, or a restart may bring a new
+    /// login. So a waiter without a timeout retries for [`LONGEST_OUTAGE`](crate::cli::LONGEST_OUTAGE), and then ends.
+    pub(crate) fn may_need_new_login(&self) -> bool {
+        matches!(self.lasting_remedy(), Some(Remedy::Login | Remedy::Certificate | Remedy::Authority))
+    }
+
+    fn lasting_remedy(&self) -> Option<Remedy> {
+        self.advice().filter(|_| !self.is_temporary())?.remedy()
     }
 }
 
@@ -250,8 +255,8 @@ pub enum ErrorKind {
     Unavailable,
     /// The store refuses the request: wrong credentials, a missing permission, or a limit of the store. A retry does
     /// not help, unless the error [is temporary](Error::is_temporary); alert an operator. The message names what is
-    /// missing. A call that has already waited for the lock or led an election retries as in an outage, unless a
-    /// restart of the program could cure the refusal.
+    /// missing. A call that has already waited for the lock or led an election retries as in an outage, unless
+    /// the store was replaced.
     Rejected,
     /// An argument or option is invalid: a bug in the program or its configuration. The message names the valid range.
     /// If the key comes from a user, refuse the user's request.

@@ -337,8 +337,9 @@ impl Lock {
     ///
     /// `ShutDown` after [`Locks::shutdown`](crate::Locks::shutdown). `InvalidInput` and `Unsupported` end the election
     /// too, and are also logged. So do `Rejected` and `Backend`, until the candidate has led or waited. From then on it
-    /// returns them only if a restart could cure them, such as after the store was replaced. End the program then. It
-    /// never returns `Lost`, `TimedOut` or an error that [is temporary](crate::Error::is_temporary).
+    /// returns them only if a restart could help: the store was replaced, or has refused the login for 3 minutes. End
+    /// the program then. It never returns `Lost`, `TimedOut` or an error that
+    /// [is temporary](crate::Error::is_temporary).
     ///
     /// # Panics
     ///

@@ -1,17 +1,13 @@
-//! How a waiter without `--wait` retries if the store goes down or refuses it, after it has connected.
+//! How a standby, or a waiter without `--wait`, retries if the store goes down or refuses it, after it has connected.
 
 use std::time::Duration;
 
 use humantime::format_duration;
-use lock_core::cli::{NO_DANGER, is_worth_retrying};
+use lock_core::cli::{LONGEST_OUTAGE, NO_DANGER, is_worth_retrying};
 use lock_core::{ErrorKind, Result};
 use tokio::time::{Instant, sleep};
 
 use crate::failure::for_users;
-
-/// A waiter gives up after an outage of this length, so that waiters do not pile up. A switchover or failover is
-/// shorter.
-pub(super) const LONGEST_OUTAGE: Duration = Duration::from_secs(180);
 
 /// The timeout of each acquisition during an outage. It is long enough for a slow store.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -19,20 +15,22 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause between two acquisitions, because the library does not retry a first request that is refused.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Calls `acquire`, and repeats it during an outage, for about [`LONGEST_OUTAGE`]. `acquire` takes a timeout.
-/// A standby also repeats a first request that the store refuses.
+/// Calls `acquire`, and repeats it during an outage, for about [`LONGEST_OUTAGE`], so that waiters do not pile up.
+/// `acquire` takes a timeout. A standby also repeats a first request that the store refuses.
 ///
 /// The option `unavailable_after` is not used, because it would also delay releases and the records of runs.
 pub(super) async fn retry<T>(is_standby: bool, acquire: impl AsyncFn(Option<Duration>) -> Result<T>) -> Result<T> {
     loop {
         match acquire(None).await {
             Err(error) if is_worth_retrying(&error, is_standby) => {
-                let longest = format_duration(LONGEST_OUTAGE);
-                tracing::warn!(
-                    name: NO_DANGER,
-                    "{}; waiting for the store, and trying again for at least {longest}",
-                    for_users(&error)
-                );
+                let (problem, longest) = (for_users(&error), format_duration(LONGEST_OUTAGE));
+                let message = format!("{problem}; waiting for the store, and trying again for at least {longest}");
+                // A refusal may last until somebody acts, and there is no leader meanwhile.
+                if is_standby && !error.is_temporary() {
+                    tracing::warn!("{message}");
+                } else {
+                    tracing::warn!(name: NO_DANGER, "{message}");
+                }
             }
             acquired => return acquired,
         }

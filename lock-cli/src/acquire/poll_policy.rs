@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use lock_core::Moment;
 use lock_core::backend::{Inspection, WakeUp};
-
-use super::outage::LONGEST_OUTAGE;
+use lock_core::cli::LONGEST_OUTAGE;
 
 /// How long a waiter stays connected behind one holder. cron starts a job at most once in this time.
 const LONG_IDLE: Duration = Duration::from_secs(60);

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use lock_any::advice::remedy;
 use lock_core::backend::Backend;
 use lock_core::cli::{NO_DANGER, is_worth_retrying};
-use lock_core::{Error, LockKey, LockSetGuard, Mode, Moment, Result};
+use lock_core::{Error, LockKey, LockSetGuard, Mode, Moment, Remedy, Result};
 use tokio::time::sleep;
 
 use super::client::Client;
@@ -122,6 +123,8 @@ impl<'a> Wait<'a> {
             match self.poll_once(&**client.locks.backend()).await {
                 Ok(Next::Poll) => failing_since = None,
                 Ok(next) => return Ok(next),
+                // The tables are gone. Only a client that stays connected can tell when their leases have ended.
+                Err(error) if remedy(&error) == Some(Remedy::Migration) => break,
                 Err(error) => self.tolerate(error, &mut failing_since)?,
             }
         }
@@ -164,11 +167,11 @@ async fn acquire(
     is_standby: bool,
 ) -> Result<LockSetGuard> {
     let set = client.set(locks)?;
-    let acquire = async |max_wait| match max_wait {
+    let acquire = async |limit: Option<Duration>| match limit.into_iter().chain(max_wait).min() {
         Some(max_wait) => set.acquire_within(max_wait).await,
         None => set.acquire().await,
     };
-    if max_wait.is_some() { acquire(max_wait).await } else { outage::retry(is_standby, acquire).await }
+    if max_wait.is_some() && !is_standby { acquire(None).await } else { outage::retry(is_standby, acquire).await }
 }
 
 /// The timeout of an acquisition, in whole milliseconds because errors name it. If the store might not answer in the

@@ -146,11 +146,7 @@ impl Supervisor {
             };
             let held = match self.interruptible(acquired).await {
                 Ok(Ok(held)) => Held(held),
-                // A standby keeps trying, so that there is a leader again after the outage. The wait for the lock has
-                // given up by now, so `--quiet` prints this warning, too.
-                Ok(Err(failure))
-                    if self.options.restart && (failure.is_worth_retrying() || failure.code == failure::LOST) =>
-                {
+                Ok(Err(failure)) if self.options.restart && stands_again(&failure) => {
                     tracing::warn!("{failure}; trying again");
                     is_repeated = true;
                     continue;
@@ -436,6 +432,11 @@ impl Supervisor {
         let was_held = if rest.is_zero() { released.await } else { self.interruptible(released).await.unwrap_or(true) };
         if was_held { exit.code() } else { failure::LOST }
     }
+}
+
+/// Whether a standby keeps trying, so that there is a leader again. An outage or a refusal has lasted minutes.
+fn stands_again(failure: &Failure) -> bool {
+    failure.code == failure::LOST || failure.is_worth_retrying() && !failure.may_need_new_login()
 }
 
 /// The exit code after a signal that came before the command.

@@ -4,9 +4,10 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use lock_testkit::fault::{Proxy, WrongAddress};
+use lock_testkit::support::block_until;
 use lock_testkit::{PostgresServer, RedisServer};
 
-use crate::program::{Running, hasp, run};
+use crate::program::{Running, hasp, run, status};
 use crate::servers::quick_etcd;
 
 const RESET: &str = "DROP SCHEMA public CASCADE; CREATE SCHEMA public";
@@ -53,12 +54,45 @@ fn a_standby_ends_when_another_etcd_cluster_has_answered_for_a_ttl() {
 }
 
 #[test]
-fn a_watch_ends_when_its_tables_are_gone() {
+fn a_waiter_that_polls_and_a_watch_do_not_create_lost_tables_at_once() {
     let server = PostgresServer::start().unwrap();
-    let mut watch = Running::start(&mut hasp(&server.url(), "status k --watch"));
-    assert!(watch.line().ends_with("k: free"));
+    let start = |line: &str| Running::start(&mut hasp(&server.url(), line));
+    assert_eq!(run(&server.url(), "hold --detach 1h k").code, 0);
+    // The first two in the queue stay connected.
+    let _front = [(); 2].map(|()| start("run k --ttl 1h -- true"));
+    block_until("both are in the queue", || status(&server.url(), "k")["waiters"] == 2);
+    let mut waiter = start("run k --verbose --ttl 9s --at-most-once 1 --keep 2d -- echo runs");
+    waiter.wait_for_message("closed until the next poll");
+    let mut watch = start("status other --watch");
+    assert!(watch.line().ends_with("other: free"));
+
+    let reset_at = Instant::now();
     server.query(RESET).unwrap();
-    assert_eq!(watch.end().code, 69);
+    watch.wait_for_message("does not exist");
+    assert_eq!(waiter.line(), "runs");
+    assert!(reset_at.elapsed() >= Duration::from_secs(9));
+    assert_eq!(run(&server.url(), "hold --detach 1h other").code, 0);
+    assert!(watch.line().contains("other: held"));
+}
+
+#[test]
+fn a_standby_outlasts_a_password_that_is_refused_for_a_moment() {
+    let server = RedisServer::start().unwrap();
+    let switch = |state| server.command::<()>(&["ACL", "SETUSER", "app", state, ">secret", "~*", "&*", "+@all"]);
+    switch("on").unwrap();
+    let (_holder, input) = Running::hold(&server.url(), "k --ttl 1h");
+    let start = |options| {
+        let store = format!("redis://app:secret@{}", server.addr());
+        Running::start(&mut hasp(&store, &format!("run k --restart {options} -- true")))
+    };
+    let standbys = ["--ttl 1m", "--wait 1h"].map(start);
+    standbys.iter().for_each(|standby| standby.wait_for_message("waiting for `k`"));
+    switch("off").unwrap();
+    server.command::<u32>(&["CLIENT", "KILL", "USER", "app"]).unwrap();
+    standbys.iter().for_each(|standby| standby.wait_for_message("the waiter keeps trying"));
+    switch("on").unwrap();
+    drop(input);
+    assert_eq!(standbys.map(|standby| standby.end().code), [0, 0]);
 }
 
 #[test]
@@ -118,5 +152,21 @@ fn an_error_shortens_a_long_argument_without_showing_its_password() {
         let ended = run("local", &arguments);
         assert!(ended.code == 64 && ended.messages.len() < 500, "{:.600}", ended.messages);
         assert_eq!(ended.messages.contains("kkk"), !arguments.contains("redis"), "{}", ended.messages);
+    }
+}
+
+mod full {
+    use super::*;
+
+    /// A watch has no ttl, so it waits for that of the default lease.
+    #[test]
+    fn a_watch_ends_when_its_etcd_cluster_is_replaced() {
+        let [old, new] = [(); 2].map(|()| quick_etcd().members(1).start().unwrap());
+        let proxy = Proxy::start_opaque(old.member(0).addr()).unwrap();
+        let mut watch = Running::start(&mut hasp(&format!("etcd://{}", proxy.addr()), "status k --watch"));
+        assert!(watch.line().ends_with("k: free"));
+        proxy.set_server(new.member(0).addr());
+        proxy.cut_connections();
+        assert_eq!(watch.end().code, 69);
     }
 }

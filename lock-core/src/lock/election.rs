@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::{Lock, jobs};
+use crate::cli::LONGEST_OUTAGE;
 use crate::clock::sleep_until;
 use crate::{Error, ErrorKind, LockGuard, Moment, Result};
 
@@ -51,10 +52,16 @@ async fn campaign(lock: &Lock, mut has_worked: bool) -> Result<LockGuard> {
             guard => return guard,
         }
         // `acquire` would not return while another candidate leads. Here, `TimedOut` shows that the store is back.
+        let mut refused_since = None;
         let guard = loop {
             pause().await;
             match lock.acquire_within(OUTAGE_TIMEOUT).await {
-                Err(error) if is_retryable(&error) => {}
+                Err(error) if is_retryable(&error) => {
+                    refused_since = error.may_need_new_login().then(|| refused_since.unwrap_or_else(Moment::now));
+                    if refused_since.is_some_and(|since| since.saturating_add(LONGEST_OUTAGE) <= Moment::now()) {
+                        return Err(error);
+                    }
+                }
                 Err(error) if error.kind() == ErrorKind::TimedOut => break None,
                 guard => break Some(guard?),
             }

@@ -40,12 +40,25 @@ async fn a_standby_waits_out_a_long_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_that_a_restart_could_cure_ends_a_standby_at_once() {
-    for remedy in [Remedy::Restart, Remedy::Migration, Remedy::Login, Remedy::Certificate, Remedy::Authority] {
+async fn one_that_needs_a_restart_ends_a_standby_at_once() {
+    for remedy in [Remedy::Restart, Remedy::Migration] {
         let (store, start) = (Store::new(), Moment::now());
         let lock = locks(&store).lock("a").unwrap();
         let standby = async { (lock.elect(async |_| ()).await.map_err(|error| error.kind()), since(start)) };
         let refusal = refuse_after_first_answer(&store, Step::RejectedUntilRestart(remedy), 600);
         assert_eq!(tokio::join!(refusal, standby).1, (Err(ErrorKind::Rejected), TTL), "{remedy:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_login_ends_a_standby_only_after_minutes() {
+    for remedy in [Remedy::Login, Remedy::Certificate, Remedy::Authority] {
+        for (seconds, expected) in [(170, Ok(())), (200, Err(ErrorKind::Rejected))] {
+            let store = Store::new();
+            let lock = locks(&store).lock("a").unwrap();
+            let refusal = refuse_after_first_answer(&store, Step::RejectedUntilRestart(remedy), seconds);
+            let ((), ended) = tokio::join!(refusal, lock.elect(async |_| ()));
+            assert_eq!(ended.map_err(|error| error.kind()), expected, "{remedy:?}");
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! Notices that a restart would cure a failure, because the kubeconfig has changed since the client has read it.
 //!
-//! The client does not use the new kubeconfig itself. If that led to another cluster, a lock could have a holder in each.
+//! The client does not follow the new kubeconfig. If that led to another cluster, a lock could have a holder in each.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -7,7 +7,7 @@ use http::Uri;
 use http::uri::InvalidUri;
 use hyper_util::client::proxy::matcher::Matcher;
 
-/// `named` is the `proxy-url` of the kubeconfig. Unlike the proxy of the environment, it also serves a loopback address.
+/// `named` is the `proxy-url` of the kubeconfig. Unlike that of the environment, it also serves a loopback address.
 pub(super) fn find(named: Option<String>, server: &Uri) -> Result<Option<Uri>, InvalidUri> {
     let variable = |names: [&str; 2]| names.iter().find_map(|name| env::var(name).ok().filter(|text| !text.is_empty()));
     let exempt = variable(["NO_PROXY", "no_proxy"]).unwrap_or_default();

@@ -26,6 +26,7 @@ const COMMANDS: &[&str] = &[
     "run --ttl 1m30s --wait 1h --grace 500ms free -- true",
     "run --max-hold 300ms slow -- sleep 30",
     "run --restart --wait-for-store free -- true",
+    "run --wait-for-store --wait 1m free -- true",
     "run --no-wait held -- true",
     "run -n -E 0 held -- false",
     "run -w 0.1 --label job held -c true",
