@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use lock_core::backend::{Claim, Replacement};
 use lock_core::{Error, ErrorKind};
+use sqlx::error::DatabaseError;
 
 use super::statements::Statements;
 use crate::wire::connections::Connections;
@@ -54,5 +55,5 @@ impl Presence {
 fn lacks_tables(error: &Error) -> bool {
     let refusal = error.source().and_then(|source| source.downcast_ref::<sqlx::Error>()?.as_database_error());
     error.kind() == ErrorKind::Rejected
-        && matches!(refusal.and_then(|one| one.code()).as_deref(), Some("42P01" | "3F000"))
+        && matches!(refusal.and_then(DatabaseError::code).as_deref(), Some("42P01" | "3F000"))
 }

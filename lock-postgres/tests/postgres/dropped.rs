@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use lock_core::backend::{Backend as _, Renew};
 use lock_core::{ErrorKind, Mode, Moment, Release};
-use lock_postgres::Lease;
+use lock_postgres::{Lease, LeaseOptions};
 use lock_testkit::support::{TEST_LIMIT, acquire, eventually, renewed_claim};
 
 use crate::fixture::{Fixture, patient};
@@ -17,7 +17,7 @@ async fn a_holder_has_lost_its_lock() {
     {
         let mut held = Vec::new();
         for has_pooler in [false, true] {
-            let options = schema.into_iter().fold(patient().with_pooler(has_pooler), |all, one| all.with_schema(one));
+            let options = schema.into_iter().fold(patient().with_pooler(has_pooler), LeaseOptions::with_schema);
             for mode in [Mode::Exclusive, Mode::permit(2).unwrap()] {
                 let lease = fixture.lease_with(options.clone()).await;
                 lease.migrate().await.unwrap();
