@@ -53,12 +53,15 @@ async fn an_inspection_ends_when_a_majority_agrees() {
 }
 
 /// Each woken waiter asks a random node whether the lock is free. With so many locks, one of them asks the silent node.
+///
+/// Three nodes answer. With two, a pair of waiters could split the votes many times in a row, because each would keep
+/// its vote while it waits for the silent node.
 #[tokio::test]
 async fn waiters_that_ask_a_silent_node_get_the_lock() {
-    let nodes = RedisNodes::start(3).unwrap();
+    let nodes = RedisNodes::start(4).unwrap();
     let client = async || locks(connect(&nodes, options(SHORT_TIMEOUT)).await, Lease::fixed(NEVER));
     let (holder, first, second, third) = (client().await, client().await, client().await, client().await);
-    nodes[2].stop().unwrap();
+    nodes[3].stop().unwrap();
     let names: Vec<_> = (0..24).map(|number| format!("{number}")).collect();
     let take = async |locks: &Locks, name: &str| locks.lock(name).unwrap().acquire_within(NEVER).await.unwrap();
     let held = soon(join_all(names.iter().map(|name| take(&holder, name)))).await;
