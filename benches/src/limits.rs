@@ -62,6 +62,7 @@ const LIMITS: &[Limit] = &[
     limit(Uncontended, None, "kubernetes", RatioTo("raw-kubernetes-leases"), AtMost(1.2)),
     limit(Throughput, Some(1), "redis-token", Figure("peer_ratio"), AtLeast(0.7)).with_goal(0.8),
     limit(Throughput, Some(16), "redis-token", Figure("peer_ratio"), AtLeast(0.65)).with_goal(0.9),
+    limit(Throughput, Some(16), "redis-token-pool", RatioTo("raw-token-scripts"), AtLeast(0.6)).with_goal(0.8),
     limit(Throughput, Some(256), "redis-token", RatioTo("raw-token-scripts"), AtLeast(1.05)),
     // Redis's one core is the bound: a pair is seven commands from Lua, and the raw pair is three. With fewer, a user
     // would need permission for MGET, or the script would overwrite the fence before it has read it.
@@ -70,8 +71,7 @@ const LIMITS: &[Limit] = &[
     limit(Throughput, Some(256), "redis-token", Figure("script_us"), AtMost(1_000.0)),
     limit(Throughput, Some(256), "redis-token", Figure("longest_script_us"), AtMost(5_000.0)).with_goal(1_000.0),
     limit(Throughput, Some(256), "redis-token", RatioTo("raw-set-nx"), AtLeast(0.52)),
-    limit(Throughput, Some(256), "redis-token-pool", RelativeTo("redis-token", Some(256)), AtLeast(0.45))
-        .with_goal(0.7),
+    limit(Throughput, Some(256), "redis-token-pool", RatioTo("raw-token-scripts"), AtLeast(0.7)).with_goal(0.9),
     limit(Throughput, Some(256), "redis-token-unfenced", RatioTo("raw-set-nx"), AtLeast(0.65)),
     limit(Throughput, Some(256), "redis-reentrant", RatioTo("raw-set-nx"), AtLeast(0.42)).with_goal(0.45),
     limit(Throughput, Some(256), "redlock", RatioTo("raw-quorum"), AtLeast(0.75)),

@@ -2,6 +2,9 @@
 //!
 //! Taking a connection costs a round trip, because the pool tests it. So commands that are ready together, or that wait
 //! for a connection, share one as a pipeline. Each stays a command of its own, which a proxy can send to its shard.
+//! While several commands are running, a connection that has just answered also serves [the next pipelines](offer).
+
+mod offer;
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,6 +18,7 @@ use redis::{Arg, Cmd, Pipeline, RedisError, RedisResult, Value};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
+use self::offer::{Offer, Tested};
 use crate::connection::options::ConnectionOptions;
 use crate::connection::transport::attempts::Attempts;
 use crate::connection::transport::multiplexed::RECONNECT_AFTER;
@@ -36,6 +40,7 @@ pub(crate) struct NamedPool {
     /// The pipelines of waiters use all connections but one, which stays free for renewals and releases.
     of_waiters: Arc<Pipelines>,
     of_others: Arc<Pipelines>,
+    offer: Arc<Offer>,
     /// Logins that continue after their request has timed out.
     slow_logins: Arc<Attempts>,
     refusals: Arc<Refusals>,
@@ -55,6 +60,13 @@ impl Pipelines {
     }
 }
 
+/// Whether other commands are running, so that the next request is likely to follow at once.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Load {
+    Alone,
+    Busy,
+}
+
 /// A connection that has been taken out of the pool.
 pub(crate) struct Pooled {
     pub(crate) connection: Connection,
@@ -67,6 +79,7 @@ impl NamedPool {
         let size = pool.status().max_size.clamp(1, Semaphore::MAX_PERMITS / CALLS);
         let all_but_one = (size - 1).max(1);
         Self {
+            offer: Offer::of(pool.clone()),
             pool,
             server,
             has_pipelines: options.batches,
@@ -99,12 +112,13 @@ impl NamedPool {
 
     /// Takes a connection out of the pool, within `limit`.
     pub(crate) async fn take(&self, limit: Duration) -> Result<Pooled, Failure> {
-        self.take_within(limit, limit).await
+        let connection = self.take_within(limit, limit).await?;
+        Ok(Pooled { connection, pool: self.clone() })
     }
 
     /// Waits for at most `left`, which is what remains of `limit`. A login that takes longer continues for a later
     /// request.
-    async fn take_within(&self, left: Duration, limit: Duration) -> Result<Pooled, Failure> {
+    async fn take_within(&self, left: Duration, limit: Duration) -> Result<Connection, Failure> {
         let pool = self.pool.clone();
         let mut taking = Box::pin(async move { pool.get().await.map_err(Failure::from) });
         let taken = self.limit.timeout(left, &mut taking).await.unwrap_or_else(|waited| {
@@ -117,14 +131,13 @@ impl NamedPool {
             }
             Err(none_free(limit.max(waited)))
         });
-        let connection = taken.map_err(|failure| failure.at(&self.server))?;
-        Ok(Pooled { connection, pool: self.clone() })
+        taken.map_err(|failure| failure.at(&self.server))
     }
 
     pub(crate) async fn send(&self, request: Request<'_>, limit: Duration) -> Result<Value, Failure> {
         match request {
             Request::One(command) if self.has_pipelines => self.send_with_others(command, limit).await,
-            Request::One(_) | Request::Many(_) => self.send_within(request, limit, limit).await,
+            Request::One(_) | Request::Many(_) => self.send_within(request, limit, limit, Load::Alone).await,
         }
     }
 
@@ -142,7 +155,10 @@ impl NamedPool {
         };
         match running.in_turn(bytes, add, turn, |pipeline, turn| self.clone().send_each(pipeline, turn, limit)).await? {
             Outcome::Answered(answer) => answer,
-            Outcome::Alone(_turn) => self.send_within(Request::One(command), end.remaining(), limit).await,
+            Outcome::Alone(_turn) => {
+                let load = if running.is_alone() { Load::Alone } else { Load::Busy };
+                self.send_within(Request::One(command), end.remaining(), limit, load).await
+            }
         }
     }
 
@@ -155,7 +171,7 @@ impl NamedPool {
         limit: Duration,
     ) -> Vec<Result<Value, Failure>> {
         let count = pipeline.len();
-        let answers = self.send_within(Request::Many(pipeline.ignore_errors()), limit, limit).await;
+        let answers = self.send_within(Request::Many(pipeline.ignore_errors()), limit, limit, Load::Busy).await;
         let own = |answer: RedisResult<Value>| {
             answer.and_then(Value::extract_error).map_err(|error| Failure::from(error).at(&self.server))
         };
@@ -166,15 +182,29 @@ impl NamedPool {
     }
 
     /// Waits for a connection for at most `left`, and for the reply for at most `limit`.
-    async fn send_within(&self, request: Request<'_>, left: Duration, limit: Duration) -> Result<Value, Failure> {
-        let mut pooled = self.take_within(left, limit).await?;
-        let answer = with_timeout(&self.limit, limit, request.on(&mut pooled.connection)).await;
+    async fn send_within(
+        &self,
+        request: Request<'_>,
+        left: Duration,
+        limit: Duration,
+        load: Load,
+    ) -> Result<Value, Failure> {
+        let tested = match self.offer.accept() {
+            Some(tested) => tested,
+            None => Tested::now(self.take_within(left, limit).await?),
+        };
+        // The clone is only another handle, and does not outlive `tested`.
+        let answer = with_timeout(&self.limit, limit, request.on(&mut tested.connection.clone())).await;
         match &answer {
-            // A connection that does not answer does not go back to the pool.
-            Err(Failure { cause: Cause::Timeout(waited), .. }) => {
-                self.limit.await_late_reply(*waited, answers_ping(Connection::take(pooled.connection)));
+            Ok(_) if load == Load::Busy => self.offer.make(tested),
+            Ok(_) => drop(tested),
+            Err(failure) => {
+                self.offer.withdraw();
+                // A connection that does not answer does not go back to the pool. Its last request closes it.
+                if let (Cause::Timeout(waited), Some(tested)) = (&failure.cause, Arc::into_inner(tested)) {
+                    self.limit.await_late_reply(*waited, answers_ping(Connection::take(tested.connection)));
+                }
             }
-            _ => drop(pooled),
         }
         self.check(answer)
     }
@@ -192,6 +222,7 @@ impl NamedPool {
     }
 
     pub(crate) fn close_old(&self) {
+        self.offer.withdraw();
         self.pool.retain(|_, metrics| metrics.age() <= RECONNECT_AFTER);
     }
 }
