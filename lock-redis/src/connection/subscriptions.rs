@@ -88,6 +88,10 @@ impl Subscriptions {
             .map(|channel| channel.waiters)
     }
 
+    pub(crate) fn has_waiters(&self) -> bool {
+        self.state().channels.values().any(|channel| channel.waiters > 0)
+    }
+
     /// Adds a waiter to a channel, and returns at once. The waiter is woken when the server confirms the subscription.
     pub(crate) fn add(self: &Arc<Self>, name: &str) -> Subscription {
         self.register(name).0

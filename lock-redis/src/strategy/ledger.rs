@@ -24,7 +24,7 @@ use self::records::{Entry, Records};
 use crate::connection::Connection;
 use crate::connection::background::Background;
 use crate::error::server_code;
-use crate::strategy::keys;
+use crate::strategy::{keys, probe};
 
 /// How many requests are sent at once.
 const BATCH: usize = 256;
@@ -47,6 +47,9 @@ struct Active {
 impl Ledger {
     /// `plain` makes the same strategy without a ledger. The keys of its locks begin with `prefix`.
     pub(crate) fn new(connection: &Connection, prefix: &str, plain: impl FnOnce() -> Arc<dyn Backend>) -> Self {
+        if let Some(cluster) = connection.cluster() {
+            cluster.watch_keys(&keys::joined(&[prefix, probe::NAME]));
+        }
         Self(connection.transport().failovers().map(|failovers| Active {
             connection: connection.clone(),
             prefix: prefix.to_owned(),
@@ -61,6 +64,7 @@ impl Ledger {
         let Some(active) = &self.0 else { return grant };
         let grant = grant?;
         active.ensure_running(grant.claim.keeper_runtime().as_ref());
+        active.watch_lease(grant.sent_at, grant.ttl);
         let slot = keys::slot(&keys::joined(&[&active.prefix, grant.claim.key.as_str()]));
         Some(active.records.add(grant, slot))
     }
@@ -74,6 +78,7 @@ impl Ledger {
         active.ensure_running(None);
         batch.iter().filter(|renew| renew.last).for_each(|renew| active.records.begin_release(renew.grant));
         let answers = send().await;
+        answers.iter().flatten().for_each(|renewal| active.watch_lease(renewal.sent_at, renewal.ttl));
         for (renew, answer) in batch.iter().zip(&answers) {
             match answer {
                 Ok(last) if renew.last => active.records.released(renew.grant, last.sent_at, last.ttl),
@@ -104,6 +109,13 @@ impl fmt::Debug for Ledger {
 }
 
 impl Active {
+    /// A failover matters until the lease ends, even after its release, because the new master may lack that release.
+    fn watch_lease(&self, sent_at: Moment, ttl: Duration) {
+        if let Some(cluster) = self.connection.cluster() {
+            cluster.watch_until(sent_at.saturating_add(ttl));
+        }
+    }
+
     fn ensure_running(&self, runtime: Option<&Handle>) {
         self.connection.transport().watch_masters(runtime);
         self.task.ensure(runtime, || {

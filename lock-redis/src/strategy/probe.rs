@@ -10,6 +10,9 @@ use crate::connection::Connection;
 use crate::error::is_acceptable;
 use crate::strategy::keys;
 
+/// How the name of a test lock begins.
+pub(crate) const NAME: &str = "hasp-probe-";
+
 /// The ttl of a test lock. If it expired on a slow connection, its renewal and release would skip the commands under
 /// test.
 const TTL: Duration = Duration::from_secs(10);
@@ -42,7 +45,7 @@ pub(crate) fn claim(connection: &Connection, prefix: &str) -> Claim {
 }
 
 fn random_claim() -> Claim {
-    let mut name = "hasp-probe-".to_owned();
+    let mut name = NAME.to_owned();
     let owner = Owner::random();
     keys::push_hex(&mut name, owner.bits());
     let key = LockKey::new(&name).expect("the name of the test lock is valid");

@@ -54,7 +54,7 @@ async fn until_replicated(master: &RedisServer, replica: &RedisServer) {
 }
 
 /// The number after `label` in the server's statistics.
-fn count(server: &RedisServer, label: &str) -> u64 {
+pub(crate) fn count(server: &RedisServer, label: &str) -> u64 {
     let info = server.command::<String>(&["INFO", "everything"]).unwrap();
     info.lines().find_map(|line| line.strip_prefix(label)?.split(',').next()?.parse().ok()).unwrap_or(0)
 }
@@ -245,13 +245,8 @@ fn after_the_first_runtime_a_lock_is_lost_if_the_new_master_stays_unreachable() 
     });
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_master_that_is_cut_off_from_its_cluster_is_left_after_a_takeover() {
-    let cluster = start_cluster();
-    let at = cluster.master_of(cluster.slot("a").unwrap()).unwrap();
-    let (old, new) = (&cluster[at], &cluster[at + 3]);
-    let connection = Connection::connect_cluster([old.url()], long_limit()).await.unwrap();
-    let all = Diverged::of_each_kind(&connection, old, new).await;
+/// Promotes the replica `new`. Returns whether `old` is cut off, and so still acts as a master.
+pub(crate) fn take_over(old: &RedisServer, new: &RedisServer) -> bool {
     // The old master ignores what it hears of a node that it has forgotten. Since Redis 7.2 it would make all nodes
     // forget that one, so there the test has a takeover without a cut.
     let is_cut = old.command::<String>(&["INFO", "server"]).unwrap().contains("redis_version:7.0.");
@@ -259,6 +254,17 @@ async fn a_master_that_is_cut_off_from_its_cluster_is_left_after_a_takeover() {
         old.command::<()>(&["CLUSTER", "FORGET", &new.command::<String>(&["CLUSTER", "MYID"]).unwrap()]).unwrap();
     }
     new.command::<()>(&["CLUSTER", "FAILOVER", "TAKEOVER"]).unwrap();
+    is_cut
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_master_that_is_cut_off_from_its_cluster_is_left_after_a_takeover() {
+    let cluster = start_cluster();
+    let at = cluster.master_of(cluster.slot("a").unwrap()).unwrap();
+    let (old, new) = (&cluster[at], &cluster[at + 3]);
+    let connection = Connection::connect_cluster([old.url()], long_limit()).await.unwrap();
+    let all = Diverged::of_each_kind(&connection, old, new).await;
+    let is_cut = take_over(old, new);
     for diverged in &all {
         diverged.assert_settled_at(new).await;
     }

@@ -8,6 +8,7 @@ mod batches;
 mod bounds;
 mod clash;
 mod cluster;
+mod cluster_watch;
 mod credentials;
 mod demoted;
 mod errors;

@@ -12,6 +12,7 @@
 //! then fail with `Unavailable` and are retried. This also affects a free lock whose fence still exists. Renewals are
 //! sent separately, so a node that is down does not fail the renewals on other nodes.
 
+mod probes;
 mod slots;
 pub(super) mod watch;
 
@@ -30,6 +31,7 @@ use lock_core::backend::wait::Turn;
 use redis::{Client, Cmd, ConnectionInfo, FromRedisValue, Pipeline, RedisResult, ServerError, Value};
 
 use self::slots::{Slots, master_in, masters_in, slot_of, slots};
+use self::watch::Watch;
 use crate::connection::options::ConnectionOptions;
 use crate::connection::subscriptions::{PubSubNode, PubSubReply, Subscriptions};
 use crate::connection::transport::dedicated::{DedicatedSocket, Purpose};
@@ -66,6 +68,7 @@ pub(crate) struct Cluster {
     reading_slots: Turn,
     /// Notified when a slow master has confirmed the slots.
     confirmed: Notify,
+    watch: Watch,
     pub(super) failovers: Failovers,
 }
 
@@ -77,7 +80,7 @@ struct Topology {
     suspected: HashSet<Address>,
     /// Masters that have been replaced. Such a node still acts as a master if it is cut off from its peers.
     former: HashSet<Address>,
-    /// The master that has last reported the slots. It gets the requests that any master can answer.
+    /// The master that has last answered a question about the slots. It gets the requests that any master can answer.
     answering: Option<Address>,
     read_at: Option<Moment>,
 }
@@ -105,6 +108,7 @@ impl Cluster {
             topology: Mutex::default(),
             reading_slots: Turn::default(),
             confirmed: Notify::new(),
+            watch: Watch::new(),
             failovers: Failovers::default(),
         })
     }
@@ -122,6 +126,7 @@ impl Cluster {
         if self.topology().answering.is_none() {
             self.find_answering().await;
         }
+        self.watch.note_current();
         Ok(())
     }
 
@@ -133,7 +138,7 @@ impl Cluster {
         while let Some(Err(_)) = answers.next().await {}
     }
 
-    /// Whether `key` is on the master that has last reported the slots.
+    /// Whether `key` is on the master that has last answered a question about the slots.
     pub(crate) fn has_answered_for(&self, key: &str) -> bool {
         let topology = self.topology();
         master_in(&topology.masters, slot(key)) == topology.answering.as_ref()
@@ -182,6 +187,7 @@ impl Cluster {
     }
 
     async fn command(&self, command: &Cmd, slot: Option<u16>) -> Result<Value, Failure> {
+        self.catch_up().await;
         let until = Moment::now().saturating_add(self.options.request_limit);
         let mut address = self.master_of(slot).await?;
         let mut asking = false;
@@ -232,6 +238,7 @@ impl Cluster {
 
     /// A dedicated connection to the node that has `key`.
     pub(crate) async fn dedicated(&self, key: &str, purpose: Purpose) -> Result<DedicatedSocket, Failure> {
+        self.catch_up().await;
         let address = self.master_of(Some(slot(key))).await?;
         DedicatedSocket::take(&self.node(&address)?.requests, purpose, self.options.request_limit).await.inspect_err(
             |failure| {
@@ -253,6 +260,7 @@ impl Cluster {
 
     /// Reads the slots and returns all masters, for a command that every master must get.
     pub(crate) async fn masters(&self) -> Result<Vec<Address>, Failure> {
+        self.catch_up().await;
         self.read_slots(self.options.request_limit / 2).await?;
         Ok(self.known_masters().into_iter().collect())
     }
@@ -397,19 +405,30 @@ impl Cluster {
             && topology.masters.iter().all(|slots| slots.master != *node)
     }
 
-    /// Sends `CLUSTER SLOTS` on the connection for requests, because the node may accept no new connection.
-    async fn ask_for_slots(&self, address: &Address, limit: Duration) -> Result<Vec<Slots>, Failure> {
+    /// Asks a node about the cluster. It uses the connection for requests, because the node may accept no new one.
+    async fn ask_node(&self, address: &Address, question: Request<'_>, limit: Duration) -> Result<Value, Failure> {
         let (node, asked_at) = (self.node(address)?, Moment::now());
-        let answer: Vec<Value> =
-            typed(node.requests.send(Request::One(redis::cmd("CLUSTER").arg("SLOTS")), limit).await)?;
+        let answer = node.requests.send(question, limit).await?;
         node.requests.limit().note_delay(Moment::now().saturating_duration_since(asked_at));
+        Ok(answer)
+    }
+
+    async fn ask_for_slots(&self, address: &Address, limit: Duration) -> Result<Vec<Slots>, Failure> {
+        let answer: Vec<Value> =
+            typed(self.ask_node(address, Request::One(redis::cmd("CLUSTER").arg("SLOTS")), limit).await)?;
         let slots = answer.into_iter().filter_map(|range| slots(range, address));
         let slots = Vec::from_iter(slots.map(|slots| Slots { master: self.options.reachable(slots.master), ..slots }));
-        let mut topology = self.topology();
-        if slots.iter().any(|slots| slots.master == *address) && !topology.former.contains(address) {
-            topology.answering = Some(address.clone());
+        if slots.iter().any(|slots| slots.master == *address) {
+            self.note_answering(address);
         }
         Ok(slots)
+    }
+
+    fn note_answering(&self, master: &Address) {
+        let mut topology = self.topology();
+        if !topology.former.contains(master) {
+            topology.answering = Some(master.clone());
+        }
     }
 
     /// The nodes that are asked for the slots, as errors name them.
@@ -443,30 +462,13 @@ impl Cluster {
         // Dropped outside the lock, because closing these connections wakes their waiters.
         drop(gone);
         if before != masters {
+            self.watch.probes.choose(masters);
             // A channel whose slot has moved must be subscribed at its new master, even if the old one still answers.
             self.subscriptions.ended(|channel| {
                 let slot = slot(channel);
                 master_in(&before, slot) != master_in(masters, slot)
             });
         }
-    }
-
-    /// Clears the suspected masters if a slow master, which is not suspected itself, reports the known slots. Requests
-    /// then need not wait for another slow reply to `CLUSTER SLOTS`.
-    fn confirm(&self, by: &Address, slots: &[Slots]) {
-        let mut topology = self.topology();
-        let is_slow = topology.nodes.get(by).is_some_and(|node| node.requests.limit().grown().is_some());
-        if is_slow && topology.masters == slots && !topology.suspected.contains(by) {
-            topology.suspected.clear();
-            self.confirmed.notify_waiters();
-        }
-    }
-
-    fn close_former(&self) {
-        let _dropped_outside_the_lock: Vec<_> = {
-            let Topology { nodes, former, .. } = &mut *self.topology();
-            nodes.extract_if(|address, _| former.contains(address)).collect()
-        };
     }
 
     fn suspect(&self, address: &Address) {

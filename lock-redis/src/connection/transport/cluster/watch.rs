@@ -1,26 +1,80 @@
 //! Detects a failover that requests do not reveal: the old master may be cut off from its peers and still answer, or
 //! this client may send it no requests.
 //!
-//! The masters are asked for the slots in turn. `CLUSTER SLOTS` does not show which of two answers is newer. So a new
-//! set of masters needs a majority of the votes of all old and new masters.
+//! The masters are [probed](super::probes) in turn, and asked for the slots if they name another master.
+//! `CLUSTER SLOTS` does not show which of two answers is newer. So a new set of masters needs a majority of the votes
+//! of all old and new masters.
+//!
+//! A client without leases, waiters or requests asks nothing. Its next request first [catches up](Cluster::catch_up).
 
 use std::collections::HashSet;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use lock_core::Moment;
 use lock_core::backend::timeout;
+use lock_core::backend::wait::Turn;
 use tokio::time::{Instant, sleep_until};
 
-use super::Cluster;
-use super::slots::masters_in;
+use super::probes::Probes;
+use super::slots::{Slots, masters_in};
+use super::{Cluster, Topology};
 use crate::wire::address::Address;
 
 /// Two masters are asked within a second, because one of them may be the old one.
 const INTERVAL: Duration = Duration::from_millis(400);
 
+/// How long the checks go on after a request. If they pause for this long, the next request must catch up.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// How often a check reads all slots. A probe does not show a master that was added to the cluster.
+const ALL_SLOTS_INTERVAL: Duration = Duration::from_secs(30);
+
+pub(super) struct Watch {
+    times: Mutex<Times>,
+    /// Held by the request that catches up; the others wait for it.
+    catching_up: Turn,
+    pub(super) probes: Probes,
+}
+
+struct Times {
+    /// Until when a failover matters to this client, even without waiters.
+    needed_until: Moment,
+    /// Until when requests may rely on the known masters.
+    current_until: Moment,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Question {
+    Probe,
+    AllSlots,
+}
+
+impl Watch {
+    pub(super) fn new() -> Self {
+        let times = Mutex::new(Times { needed_until: Moment::now(), current_until: Moment::now() });
+        Self { times, catching_up: Turn::default(), probes: Probes::default() }
+    }
+
+    pub(super) fn note_current(&self) {
+        self.times().current_until = Moment::now().saturating_add(PAUSE);
+    }
+
+    fn is_current(&self) -> bool {
+        Moment::now() < self.times().current_until
+    }
+
+    fn times(&self) -> MutexGuard<'_, Times> {
+        self.times.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
 /// Makes `cluster` follow its failovers. It never returns.
 pub(crate) async fn run(cluster: &Cluster) {
     let (mut round, mut due) = (Vec::new(), Instant::now() + INTERVAL);
+    let mut all_slots_due = Instant::now() + ALL_SLOTS_INTERVAL;
     // The checks run concurrently, so a silent master delays no other. Each master has at most one check.
     let (mut checks, mut asked) = (FuturesUnordered::new(), HashSet::new());
     let start = fastrand::usize(..);
@@ -31,52 +85,160 @@ pub(crate) async fn run(cluster: &Cluster) {
             }
             () = sleep_until(due) => {
                 due = Instant::now() + INTERVAL;
+                if !cluster.needs_watch() {
+                    continue;
+                }
+                // One check does not make up for a pause.
+                if cluster.watch.is_current() {
+                    cluster.watch.note_current();
+                }
                 if round.is_empty() {
                     round.extend(cluster.known_masters().difference(&asked).cloned());
                     round.sort_by_cached_key(Address::to_string);
                     let first = start % round.len().max(1);
                     round.rotate_left(first);
                 }
-                if let Some(master) = round.pop() {
-                    asked.insert(master.clone());
-                    checks.push(async move {
-                        check(cluster, &master).await;
-                        master
-                    });
-                }
+                let Some(master) = round.pop() else { continue };
+                let question = if Instant::now() < all_slots_due {
+                    Question::Probe
+                } else {
+                    all_slots_due = Instant::now() + ALL_SLOTS_INTERVAL;
+                    Question::AllSlots
+                };
+                asked.insert(master.clone());
+                checks.push(async move {
+                    cluster.check(&master, question).await;
+                    master
+                });
             }
         }
     }
 }
 
-/// Asks one master for the slots. If it names another set of masters, they all vote. A node that fails has no vote.
-async fn check(cluster: &Cluster, master: &Address) {
-    let (ours, limit) = (cluster.known_masters(), cluster.options.login_timeout());
-    if !ours.contains(master) {
-        return;
+impl Cluster {
+    /// Lets probes use the keys that begin with `prefix`.
+    pub(crate) fn watch_keys(&self, prefix: &str) {
+        self.watch.probes.add(prefix, &self.topology().masters);
     }
-    let Ok(slots) = cluster.ask_for_slots(master, limit).await else { return };
-    let theirs = masters_in(&slots);
-    if theirs.is_empty() || theirs == ours {
-        // An outdated node may have made this client connect to a former master again.
-        cluster.close_former();
-        cluster.confirm(master, &slots);
-        return;
+
+    /// Follows the failovers at least until `end`.
+    pub(crate) fn watch_until(&self, end: Moment) {
+        let mut times = self.watch.times();
+        times.needed_until = times.needed_until.max(end);
     }
-    let mut answers: FuturesUnordered<_> = ours.union(&theirs).map(|node| cluster.ask_for_slots(node, limit)).collect();
-    let mut missing = answers.len() / 2 + 1;
-    // Votes arrive at about the same time, so the wait is shorter after the first agreeing one. Without a majority, the
-    // next check asks again.
-    let mut vote_timeout = limit;
-    while let Ok(Some(answer)) = timeout(vote_timeout, answers.next()).await {
-        let Some(slots) = answer.ok().filter(|slots| masters_in(slots) == theirs) else { continue };
-        (missing, vote_timeout) = (missing - 1, cluster.options.request_limit);
-        if missing == 0 {
-            // A request may have read newer slots meanwhile.
-            if cluster.known_masters() == ours {
-                cluster.set_slots(&slots);
-            }
-            return;
+
+    fn needs_watch(&self) -> bool {
+        let needed_until = self.watch.times().needed_until;
+        Moment::now() < needed_until || self.subscriptions.has_waiters()
+    }
+
+    /// Runs before each request. After a pause, it finds the failovers that have happened meanwhile.
+    pub(super) async fn catch_up(&self) {
+        if !self.watch.is_current() {
+            self.check_majority().await;
         }
+        self.watch_until(Moment::now().saturating_add(PAUSE));
+    }
+
+    /// Checks all masters, until most of them have answered. Masters that are down must not stop the locks at the
+    /// others, so this gives up after the request timeout.
+    fn check_majority(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let limit = self.grown_timeout().unwrap_or(self.options.request_limit);
+            let checking = async {
+                let _turn = self.watch.catching_up.take(limit).await;
+                if self.watch.is_current() {
+                    return;
+                }
+                let masters = self.known_masters();
+                let mut checks: FuturesUnordered<_> =
+                    masters.iter().map(|master| self.check(master, Question::Probe)).collect();
+                let mut missing = masters.len() / 2 + 1;
+                while missing > 0
+                    && let Some(has_answered) = checks.next().await
+                {
+                    missing -= usize::from(has_answered);
+                }
+                self.watch.note_current();
+            };
+            if timeout(limit, checking).await.is_err() {
+                self.watch.note_current();
+            }
+        })
+    }
+
+    /// Asks one master. If it names another set of masters, they all vote. Returns whether it has given a usable answer.
+    async fn check(&self, master: &Address, question: Question) -> bool {
+        let (ours, limit) = (self.known_masters(), self.options.login_timeout());
+        if !ours.contains(master) {
+            return false;
+        }
+        if question == Question::Probe && !self.may_confirm(master) {
+            let Ok(is_confirmed) = self.watch.probes.are_confirmed_by(self, master, limit).await else { return false };
+            if is_confirmed {
+                self.note_answering(master);
+                self.close_former();
+                return true;
+            }
+        }
+        let Ok(slots) = self.ask_for_slots(master, limit).await else { return false };
+        let theirs = masters_in(&slots);
+        if theirs.is_empty() {
+            return false;
+        }
+        if theirs != ours {
+            return self.vote(&ours, &theirs, limit).await;
+        }
+        // The slot of a probe's key may have migrated.
+        self.watch.probes.choose(&slots);
+        self.close_former();
+        self.confirm(master, &slots);
+        true
+    }
+
+    /// Switches to the masters `theirs` if a majority names them, and returns whether it does. A node that fails has no
+    /// vote.
+    async fn vote(&self, ours: &HashSet<Address>, theirs: &HashSet<Address>, limit: Duration) -> bool {
+        let mut answers: FuturesUnordered<_> = ours.union(theirs).map(|node| self.ask_for_slots(node, limit)).collect();
+        let mut missing = answers.len() / 2 + 1;
+        // Votes arrive at about the same time, so the wait is shorter after the first agreeing one. Without a majority,
+        // the next check asks again.
+        let mut vote_timeout = limit;
+        while let Ok(Some(answer)) = timeout(vote_timeout, answers.next()).await {
+            let Some(slots) = answer.ok().filter(|slots| masters_in(slots) == *theirs) else { continue };
+            (missing, vote_timeout) = (missing - 1, self.options.request_limit);
+            if missing == 0 {
+                // A request may have read newer slots meanwhile.
+                if self.known_masters() == *ours {
+                    self.set_slots(&slots);
+                }
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Whether `master` is slow and not suspected, while other masters are.
+    fn may_confirm(&self, master: &Address) -> bool {
+        let topology = self.topology();
+        let is_slow = topology.nodes.get(master).is_some_and(|node| node.requests.limit().grown().is_some());
+        is_slow && !topology.suspected.is_empty() && !topology.suspected.contains(master)
+    }
+
+    /// Clears the suspected masters if a slow master reports the known slots. Requests then need not wait for another
+    /// slow reply to `CLUSTER SLOTS`.
+    fn confirm(&self, by: &Address, slots: &[Slots]) {
+        if self.may_confirm(by) && self.topology().masters == slots {
+            self.topology().suspected.clear();
+            self.confirmed.notify_waiters();
+        }
+    }
+
+    /// An outdated node may have made this client connect to a former master again.
+    fn close_former(&self) {
+        let _dropped_outside_the_lock: Vec<_> = {
+            let Topology { nodes, former, .. } = &mut *self.topology();
+            nodes.extract_if(|address, _| former.contains(address)).collect()
+        };
     }
 }

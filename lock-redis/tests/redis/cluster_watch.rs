@@ -1,0 +1,106 @@
+//! What a client asks a cluster in order to follow its failovers, and when it asks nothing.
+
+use lock_core::backend::Backend;
+use lock_redis::{Connection, Reentrant, ReentrantOptions, Token, TokenOptions};
+use lock_testkit::support::{acquire, eventually, fixed_claim};
+use lock_testkit::{RedisCluster, RedisServer};
+
+use crate::failovers::{count, take_over};
+use crate::fixture::{LONG, long_limit, millis, start_cluster};
+
+fn total(cluster: &RedisCluster, label: &str) -> u64 {
+    cluster.iter().map(|node| count(node, label)).sum()
+}
+
+fn reads_of_slots(cluster: &RedisCluster) -> u64 {
+    total(cluster, "cmdstat_cluster|slots:calls=")
+}
+
+/// Of the keys of a probe, a master serves one and redirects the others.
+fn probes(cluster: &RedisCluster) -> u64 {
+    total(cluster, "cmdstat_pttl:calls=")
+}
+
+/// Waits for more probes than a single request causes.
+async fn until_probed(cluster: &RedisCluster) {
+    let before = probes(cluster);
+    eventually("the masters are probed", async || probes(cluster) >= before + 4).await;
+}
+
+async fn until_quiet(cluster: &RedisCluster) {
+    eventually("the client asks nothing", async || {
+        let before = probes(cluster) + reads_of_slots(cluster);
+        tokio::time::sleep(millis(1_500)).await;
+        probes(cluster) + reads_of_slots(cluster) == before
+    })
+    .await;
+}
+
+/// A user with these permissions and keys, who may use no other subcommand of `CLUSTER` than `SLOTS`.
+async fn connect_with_keys(cluster: &RedisCluster, keys: &[&str]) -> Connection {
+    let user = ["ACL", "SETUSER", "app", "on", ">secret", "&*", "+@all", "-cluster", "+cluster|slots"];
+    for node in cluster.iter() {
+        node.command::<()>(&[&user, keys].concat()).unwrap();
+    }
+    Connection::connect_cluster([format!("redis://app:secret@{}", cluster[0].addr())], long_limit()).await.unwrap()
+}
+
+async fn token(connection: &Connection) -> Token {
+    Token::from_connection(connection.clone(), TokenOptions::new()).await.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_without_leases_or_waiters_asks_nothing_and_leaves_a_deposed_master_before_its_next_grant() {
+    let cluster = start_cluster();
+    let at = cluster.master_of(cluster.slot("a").unwrap()).unwrap();
+    let (old, new) = (&cluster[at], &cluster[at + 3]);
+    let connection = connect_with_keys(&cluster, &["~*"]).await;
+    let token = token(&connection).await;
+    acquire(&token, &fixed_claim("{a}before", millis(500))).await;
+    let waiter = connection.subscribe("c").unwrap();
+    until_probed(&cluster).await;
+    drop(waiter);
+    until_quiet(&cluster).await;
+
+    take_over(old, new);
+    let names_new = |node: &RedisServer| {
+        let redirect = node.command::<()>(&["GET", "a"]).unwrap_err();
+        redirect.to_string().ends_with(&new.addr().to_string())
+    };
+    let others = || (0..3).filter(|other| *other != at).map(|other| &cluster[other]);
+    eventually("the other masters know the new one", async || others().all(names_new)).await;
+    acquire(&token, &fixed_claim("{a}after", LONG)).await;
+    assert!(new.command::<bool>(&["EXISTS", "hasp:{a}after"]).unwrap());
+}
+
+/// A new master could lack the release, so the client follows failovers until the lease would have ended.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_with_a_lease_seldom_reads_all_slots_even_if_the_slot_of_a_probe_has_moved() {
+    let cluster = start_cluster();
+    let token = token(&connect_with_keys(&cluster, &["~hasp:*", "~hasp-fence:*"]).await).await;
+    let grant = acquire(&token, &fixed_claim("a", LONG)).await;
+    token.release(&grant).await.unwrap();
+    let slot = cluster.slot("hasp:hasp-probe-0").unwrap();
+    cluster.move_slot(slot, (cluster.master_of(slot).unwrap() + 1) % 3).unwrap();
+    eventually("probes are enough", async || {
+        let before = reads_of_slots(&cluster);
+        until_probed(&cluster).await;
+        reads_of_slots(&cluster) == before
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_user_who_may_not_probe_reads_the_slots_instead() {
+    let cluster = start_cluster();
+    let connection = connect_with_keys(&cluster, &["~jobs:*", "~hasp-fence:*"]).await;
+    let reentrant = Reentrant::from_connection(connection, ReentrantOptions::new()).await.unwrap();
+    acquire(&reentrant, &fixed_claim("jobs:a", LONG)).await;
+    let refusals = || total(&cluster, "errorstat_NOPERM:count=");
+    eventually("the slots are read without further probes", async || {
+        let (refused, read) = (refusals(), reads_of_slots(&cluster));
+        eventually("the slots are read", async || reads_of_slots(&cluster) >= read + 3).await;
+        refusals() == refused
+    })
+    .await;
+}
