@@ -47,6 +47,8 @@ fn a_benchmark_prints_either_tables_or_json() {
 
     for (peer, workload, figure) in [
         ("hasp-Token-pool", "throughput", "ops_per_s"),
+        ("hasp-Token-pool", "slow-network", "p50_us"),
+        ("rslock", "slow-network", "p50_us"),
         ("hasp-Token-blocking", "uncontended", "p50_us"),
         ("hasp-Token", "throughput", "peer_ratio"),
         ("hasp-Token", "throughput", "server_cpu_ratio"),

@@ -23,6 +23,7 @@ pub fn with_variants(workload: Workload, strategies: &[Strategy]) -> Vec<Strateg
     let variants = match workload {
         Workload::Uncontended => vec![unfenced_token(), token_over_a_pool(), blocking_token()],
         Workload::Throughput => vec![unfenced_token(), token_over_a_pool()],
+        Workload::SlowNetwork => vec![token_over_a_pool()],
         Workload::Contended => vec![token_in_a_cluster()],
         Workload::Leases => vec![core()],
         _ => Vec::new(),

@@ -110,7 +110,7 @@ impl Workload {
 
     /// Whether other lock libraries take part.
     pub const fn has_peers(self) -> bool {
-        matches!(self, Self::Uncontended | Self::Throughput | Self::Handover)
+        matches!(self, Self::Uncontended | Self::Throughput | Self::Handover | Self::SlowNetwork)
     }
 
     /// How many locks it may use on a store.

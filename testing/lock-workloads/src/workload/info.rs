@@ -210,8 +210,8 @@ impl Texts {
             Workload::SlowNetwork => Self {
                 title: "Slow network",
                 method: "One task acquires and releases. A proxy delays each message to the server, and not the \
-                         replies, so each round trip takes this much longer. The floor is the raw pair through the \
-                         same kind of proxy.",
+                         replies. Its timer adds about another millisecond, so the real round trip is half of the \
+                         pair of raw-set-nx. The floor is the raw pair through the same kind of proxy.",
                 parameter: Some("ms added to each round trip"),
                 figures: &[P50, P95, P99, ("round_trips", "the consecutive round trips of a pair", ""), OPS],
             },

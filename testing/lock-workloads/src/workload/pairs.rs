@@ -10,6 +10,7 @@ use lock_memory::Memory;
 
 use super::run::{Effort, Round, Run, shuffled};
 use super::server::ServerCost;
+use super::size::Size;
 use super::subject::{Connected, Subject};
 use crate::floor::FloorKind;
 use crate::measure::Amount::Time;
@@ -60,13 +61,16 @@ fn add_ratios(subjects: &[Subject], round: &mut Round) {
 
 /// One round of one task. The messages to the first `count` of five servers take 50 ms longer.
 pub(super) async fn round_with_far_nodes(run: &Run<'_>, count: u32) -> Result<Round, Failure> {
-    const DISTANCE: Duration = Duration::from_millis(50);
+    take_turns_with_delay(run, count as usize, Duration::from_millis(50)).await
+}
 
+/// One round of one task. The messages to the first `count` servers of each store take `delay` longer.
+async fn take_turns_with_delay(run: &Run<'_>, count: usize, delay: Duration) -> Result<Round, Failure> {
     let (mut clients, mut proxied) = (Vec::new(), Vec::new());
     for subject in run.subjects {
         let through = run.stores.proxied(subject.store(), &Memory::new())?;
         clients.push(Arc::new(subject.connect(&through.endpoint).await?));
-        through.delay(count as usize, DISTANCE);
+        through.delay(count, delay);
         proxied.push(through);
     }
     take_turns(run, &clients, 1).await
@@ -109,14 +113,24 @@ pub(super) async fn take_turns(run: &Run<'_>, clients: &[Arc<Connected>], tasks:
     Ok(figures.collect())
 }
 
-/// One round of one task, with `ms` milliseconds added to each round trip. All subjects run at the same time, because
-/// they wait for most of it.
+/// One round of one task, with `ms` milliseconds added to each round trip.
 pub(super) async fn round_on_a_slow_network(run: &Run<'_>, ms: u32) -> Result<Round, Failure> {
+    let added = Duration::from_millis(ms.into());
+    if ms >= 10 {
+        return wait_side_by_side(run, added).await;
+    }
+    // Side by side, the subjects would wait longer for the cores and the disk than for such a network.
+    let size = Size { work: run.size.work / 5, ..run.size };
+    take_turns_with_delay(&Run { size, ..*run }, Proxied::ALL, added).await
+}
+
+/// Runs all subjects at the same time, because they wait for most of it. Also counts their round trips, which needs a
+/// delay that is long beside the error of a timer.
+async fn wait_side_by_side(run: &Run<'_>, added: Duration) -> Result<Round, Failure> {
     /// The round trips are counted from the shortest pair without the delay. The first ones also load scripts and
     /// open connections, so on a busy machine a few are not enough.
     const FAST_PAIRS: usize = 10;
 
-    let added = Duration::from_millis(ms.into());
     try_join_all(run.subjects.iter().map(|subject| async move {
         let through = run.stores.proxied(subject.store(), &Memory::new())?;
         let client = Arc::new(subject.connect(&through.endpoint).await?);
@@ -129,10 +143,7 @@ pub(super) async fn round_on_a_slow_network(run: &Run<'_>, ms: u32) -> Result<Ro
         let slow = client.pairs(&key, Time(run.time())).await?;
         let trips = slow.shortest().saturating_sub(fast.shortest()).div_duration_f64(added);
         let mut figures = slow.figures();
-        // Delays are up to a millisecond too long, so a short one does not show the number of round trips.
-        if ms >= 10 {
-            figures.insert("round_trips", trips.round());
-        }
+        figures.insert("round_trips", trips.round());
         Ok(figures)
     }))
     .await
