@@ -25,6 +25,7 @@ pub(super) struct Probes(Mutex<State>);
 #[derive(Default)]
 struct State {
     prefixes: BTreeSet<String>,
+    is_refused: bool,
     /// A key of each master that may have locks. Without it, nodes are asked for all slots.
     keys: Option<Arc<HashMap<Address, String>>>,
 }
@@ -40,7 +41,9 @@ impl Probes {
     /// Chooses the keys for these slots.
     pub(super) fn choose(&self, slots: &[Slots]) {
         let mut state = self.state();
-        state.keys = keys_for(&state.prefixes, slots).map(Arc::new);
+        if !state.is_refused {
+            state.keys = keys_for(&state.prefixes, slots).map(Arc::new);
+        }
     }
 
     /// Whether `node` names the expected master for each key. Without keys this is false, and sends no request.
@@ -65,7 +68,7 @@ impl Probes {
                 "ASK" => Some(node.clone()),
                 // Further probes would only fill the server's `ACL LOG`.
                 "NOPERM" => {
-                    *self.state() = State::default();
+                    *self.state() = State { is_refused: true, ..State::default() };
                     None
                 }
                 _ => None,
