@@ -168,7 +168,8 @@ pub trait Backend: Debug + Send + Sync + 'static {
     async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>>;
 
     /// Restarts the ttl of each grant. Returns one answer per grant, in the order of the batch. The driver sends at
-    /// most 256 grants in one call, and a backend must accept 1,000.
+    /// most 256 grants in one call, and a backend must accept 1,000. All answers of a call count only when it returns,
+    /// so a backend that needs a request for each grant should have them [renewed alone](Grant::renewed_alone).
     ///
     /// Two renewals of one grant can overlap, and reach the store in either order. That needs no network: a call on a
     /// stalled runtime goes on after another runtime has taken over the lease.

@@ -24,6 +24,7 @@ pub struct Grant {
     /// Fired by the backend if it detects a loss before the next renewal would.
     pub loss: Option<LossSignal>,
     pub(crate) waiters: OnceLock<Waiters>,
+    pub(crate) is_renewed_alone: bool,
 }
 
 /// What a release has [reported](Grant::report_waiters). The fields are small, because every held lease stores them.
@@ -38,7 +39,8 @@ impl Grant {
     /// Creates a grant without fencing token, state or signal.
     #[must_use]
     pub fn new(claim: Claim, sent_at: Moment, ttl: Duration) -> Self {
-        Self { claim, fencing_token: None, sent_at, ttl, state: None, loss: None, waiters: OnceLock::new() }
+        let waiters = OnceLock::new();
+        Self { claim, fencing_token: None, sent_at, ttl, state: None, loss: None, waiters, is_renewed_alone: false }
     }
 
     /// Returns the same grant with a fencing token.
@@ -59,6 +61,14 @@ impl Grant {
     #[must_use]
     pub fn with_loss_signal(mut self, signal: LossSignal) -> Self {
         self.loss = Some(signal);
+        self
+    }
+
+    /// Returns the same grant, which the driver renews in a call of its own. Use it if renewals cannot share a request.
+    /// In a batch, the first answer would wait for the last one, and might be too late by then.
+    #[must_use]
+    pub fn renewed_alone(mut self) -> Self {
+        self.is_renewed_alone = true;
         self
     }
 
@@ -108,19 +118,22 @@ pub struct Renew<'a> {
     /// Whether this is the last renewal: the holder has stopped, and the lock stays held for exactly this ttl, even if
     /// the client's process ends. Only for a store with [`Guarantees::outlives_client`](super::Guarantees).
     pub last: bool,
+    /// When an answer is of no use any more, if that is known. If renewals wait in a queue, a backend should fail one
+    /// that cannot be answered by then. Otherwise it delays the others, until all are too late.
+    pub deadline: Option<Moment>,
 }
 
 impl<'a> Renew<'a> {
     /// Creates a renewal of `grant` with `ttl`.
     #[must_use]
     pub const fn new(grant: &'a Grant, ttl: Duration) -> Self {
-        Self { grant, ttl, last: false }
+        Self { grant, ttl, last: false, deadline: None }
     }
 
     /// Creates the last renewal of `grant`. The lock ends after `ttl`.
     #[must_use]
     pub const fn last(grant: &'a Grant, ttl: Duration) -> Self {
-        Self { grant, ttl, last: true }
+        Self { grant, ttl, last: true, deadline: None }
     }
 }
 

@@ -15,7 +15,7 @@ use super::queue::{LocalQueue, QueueEntry};
 use super::report::Reporter;
 use super::work::Work;
 use super::{Dependant, Driver, GuardState, Worker};
-use crate::backend::{Grant, LossSignal, Renewal};
+use crate::backend::{Grant, LossSignal, Renew, Renewal};
 use crate::{Effect, Error, LossReason, Moment, Release, Result};
 
 /// A grant and the state of its lease.
@@ -280,6 +280,11 @@ impl HeldLease {
     /// renewal in flight, and an extension is a renewal too.
     pub(crate) fn begin_renewal(&self, now: Moment, early: Early) -> Option<(RenewalId, Duration)> {
         self.at(now, |state| state.lease.begin_renewal(now, early))
+    }
+
+    /// What the backend gets for a renewal with this ttl.
+    pub(crate) fn renewal(&self, ttl: Duration) -> Renew<'_> {
+        Renew { deadline: Some(self.state().lease.kept_until()), ..Renew::new(&self.grant, ttl) }
     }
 
     /// Handles the answer to a renewal.

@@ -17,7 +17,7 @@ use super::lease_state::{Cleanup, Early, RenewalId};
 use super::pending::{OrphanFuture, Outcome, PendingRelease, ReleaseAttempt};
 use super::schedule::BATCH;
 use super::{BoxFuture, Driver, HeldLease, InFlight};
-use crate::backend::{Renew, Renewal};
+use crate::backend::Renewal;
 use crate::clock::sleep_until;
 use crate::{Effect, Error, ErrorKind, LossReason, Moment, Result};
 
@@ -161,9 +161,14 @@ impl KeeperTask {
         let driver = &self.driver;
         let mut calls: Vec<BoxFuture<()>> = Vec::new();
         let now = Moment::now();
+        let renew = |leases| -> BoxFuture<()> {
+            let batch = RenewalBatch { driver: Arc::clone(driver), leases, _in_flight: Arc::clone(&self.renewals) };
+            Box::pin(batch.renew())
+        };
         let mut due = Vec::new();
         for held in &work.leases {
             match held.begin_renewal(now, work.early) {
+                Some((id, ttl)) if held.grant.is_renewed_alone => calls.push(renew(vec![(Arc::clone(held), id, ttl)])),
                 Some((id, ttl)) => due.push((Arc::clone(held), id, ttl)),
                 None => {
                     driver.finish_if_lost(held);
@@ -172,9 +177,7 @@ impl KeeperTask {
         }
         driver.reschedule_all(&work.leases, now);
         if !due.is_empty() {
-            let batch =
-                RenewalBatch { driver: Arc::clone(driver), leases: due, _in_flight: Arc::clone(&self.renewals) };
-            calls.push(Box::pin(batch.renew()));
+            calls.push(renew(due));
         }
         for (id, pending, permit) in work.pending_releases {
             let (attempt, driver) = (self.attempt(id), Arc::clone(driver));
@@ -277,7 +280,7 @@ impl RenewalBatch {
             return;
         }
         let answers = {
-            let batch: Vec<_> = self.leases.iter().map(|(held, _, ttl)| Renew::new(&held.grant, *ttl)).collect();
+            let batch: Vec<_> = self.leases.iter().map(|(held, _, ttl)| held.renewal(*ttl)).collect();
             self.driver.backend.renew(&batch).await
         };
         self.driver.note_progress();

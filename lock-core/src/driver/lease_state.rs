@@ -225,6 +225,11 @@ impl LeaseState {
         })
     }
 
+    /// Until when the answer to a renewal can be of use, also during the grace.
+    pub(crate) fn kept_until(&self) -> Moment {
+        self.kept_until
+    }
+
     /// What is left until the deadline, regardless of `max_hold`.
     pub(crate) fn margin(&self, now: Moment) -> Duration {
         self.deadline.saturating_duration_since(now)

@@ -117,6 +117,30 @@ async fn locks_of_different_ages_share_more_renewals_while_the_store_is_slow() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_late_renewal_costs_only_its_own_lock_if_renewals_cannot_share_a_request() {
+    let store = Store::new().renewing_alone();
+    store.script("renew", [Step::Slow(ms(0), ms(25_000))]);
+    let (locks, mut guards) = (Locks::new(store.clone()), Vec::new());
+    for key in ["a", "b", "c"] {
+        guards.push(locks.lock(key).unwrap().acquire().await.unwrap());
+    }
+    pass(ms(40_000)).await;
+    assert_eq!(guards.iter().filter(|guard| guard.is_held()).count(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_renewal_tells_the_backend_when_its_answer_is_too_late() {
+    let store = Store::new();
+    let guard = Locks::new(store.clone()).lock("a").unwrap().acquire().await.unwrap();
+    pass(ms(1_000)).await;
+    for _renewal in 0..2 {
+        let deadline = guard.deadline();
+        pass(ms(10_000)).await;
+        assert_eq!(store.renewal_deadline(), Some(deadline));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn few_late_replies_are_awaited_and_none_outlives_the_backend() {
     let (limit, connections) = (RequestLimit::new(USUAL, true), Arc::new(()));
     for _ in 0..100 {

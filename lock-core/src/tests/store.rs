@@ -41,6 +41,9 @@ struct StoreState {
     guarantees_panic: bool,
     signal: Option<LossSignal>,
     has_modes: bool,
+    renews_alone: bool,
+    /// The deadline of the first renewal of the last call.
+    renewal_deadline: Option<Moment>,
     grown_limit: Option<Duration>,
 }
 
@@ -127,6 +130,8 @@ impl Store {
             guarantees_panic: false,
             signal: None,
             has_modes: false,
+            renews_alone: false,
+            renewal_deadline: None,
             grown_limit: None,
         };
         Self(Arc::new(Inner { state: Mutex::new(state), changed: Notify::new() }))
@@ -140,6 +145,15 @@ impl Store {
     pub(super) fn with_modes(self) -> Self {
         self.state().has_modes = true;
         self
+    }
+
+    pub(super) fn renewing_alone(self) -> Self {
+        self.state().renews_alone = true;
+        self
+    }
+
+    pub(super) fn renewal_deadline(&self) -> Option<Moment> {
+        self.state().renewal_deadline
     }
 
     pub(super) fn with_yields(self, yields: usize) -> Self {
@@ -345,6 +359,7 @@ impl StoreState {
         }
         entry.until = entry.until.max(until);
         let grant = Grant::new(claim.clone(), sent_at, ttl).with_fencing_token(FencingToken::new(entry.token));
+        let grant = if self.renews_alone { grant.renewed_alone() } else { grant };
         Some(match &self.signal {
             Some(signal) => grant.with_loss_signal(signal.clone()),
             None => grant,
@@ -461,6 +476,7 @@ impl Backend for Store {
         let sent_at = Moment::now();
         let first = batch.first().map(|renew| (&renew.grant.claim, renew.ttl));
         let (claim, ttl) = first.unzip();
+        self.state().renewal_deadline = batch.first().and_then(|renew| renew.deadline);
         let operation = if batch.iter().any(|renew| renew.last) { "last_renewal" } else { "renew" };
         let answer = self
             .step(operation, claim, ttl.unwrap_or_default(), batch.len(), |state| {

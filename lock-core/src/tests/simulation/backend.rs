@@ -98,7 +98,7 @@ impl SimulatedBackend {
         })
     }
 
-    async fn renew_one(&self, &Renew { grant, ttl, last }: &Renew<'_>) -> Result<Renewal> {
+    async fn renew_one(&self, &Renew { grant, ttl, last, .. }: &Renew<'_>) -> Result<Renewal> {
         let sent_at = Moment::now();
         let write = if last { Op::RenewLast } else { Op::Renew };
         for op in self.design.reads_first.then_some(Op::Read).into_iter().chain([write]) {
