@@ -203,7 +203,7 @@ impl Kubernetes {
         .await
     }
 
-    async fn renew_one(&self, &Renew { grant, ttl, last, .. }: &Renew<'_>) -> Result<Renewal> {
+    async fn renew_one(&self, &Renew { grant, ttl, last, deadline, .. }: &Renew<'_>) -> Result<Renewal> {
         let ttl = round_ttl(ttl, "renew", &grant.claim.key)?;
         let error = |problem: Problem| problem.into_error("renew", Some(&grant.claim.key));
         let held = Held::of(grant).map_err(error)?;
@@ -214,10 +214,11 @@ impl Kubernetes {
         let late =
             self.0.api.late_write(seen.since, |record| record.has_grant_of(&seen.record) && record.has_terms(terms));
         let write = self.write_renewal(&grant.claim, held, terms);
+        let longest_request = || self.0.api.client.longest_request();
         let written = tokio::select! {
             biased;
             late = late, if grant.claim.lease.is_renewed() && !last => Some(late),
-            written = self.0.renewals.run(&self.0.api.client, write) => written.map_err(error)?,
+            written = self.0.renewals.run_renewal(longest_request, deadline, write) => written.map_err(error)?,
         };
         let lost = || Problem::new(ErrorKind::Lost, "the Lease has ended, was deleted, or has another holder");
         let Written { record, sent_at } = written.ok_or_else(|| error(lost()))?;
@@ -281,7 +282,8 @@ impl Kubernetes {
         key: &LockKey,
         requests: impl Future<Output = Result<T, Problem>> + Send,
     ) -> Result<T> {
-        self.0.calls.run(&self.0.api.client, requests).await.map_err(|problem| problem.into_error(operation, Some(key)))
+        let outcome = self.0.calls.run(|| self.0.api.client.longest_request(), requests).await;
+        outcome.map_err(|problem| problem.into_error(operation, Some(key)))
     }
 
     /// A [`call`](Self::call) that is [repeated if it is throttled](Api::repeat_if_throttled). If the cluster was
@@ -297,7 +299,7 @@ impl Kubernetes {
         F: Future<Output = Result<T, Problem>> + Send,
     {
         let Inner { api, calls, .. } = &*self.0;
-        let outcome = api.repeat_if_throttled(|| calls.run(&api.client, requests())).await;
+        let outcome = api.repeat_if_throttled(|| calls.run(|| api.client.longest_request(), requests())).await;
         api.client.origin.explain(outcome, operation, Some(key), ttl)
     }
 }
@@ -430,7 +432,7 @@ fn grant(claim: &Claim, Written { record, sent_at }: Written, ttl: Duration) -> 
     }
     let token = token_for(&record, claim).map_err(|problem| problem.with_effect(Effect::Unknown))?;
     let grant = Grant::new(claim.clone(), sent_at, ttl.min(record.granted_ttl())).with_fencing_token(token);
-    Ok(grant.with_state(Arc::new(Held { token, seen: Mutex::new(Observation::new(record)) })))
+    Ok(grant.renewed_alone().with_state(Arc::new(Held { token, seen: Mutex::new(Observation::new(record)) })))
 }
 
 fn token_for(record: &Record, claim: &Claim) -> Result<FencingToken, Problem> {

@@ -5,17 +5,18 @@ use std::net::TcpListener;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use k8s_openapi::jiff::Timestamp;
 use lock_core::backend::Backend;
-use lock_core::{Effect, ErrorKind, LockKey};
+use lock_core::{Effect, ErrorKind, Lease, LockKey, Locks};
 use lock_kubernetes::{Kubernetes, KubernetesOptions};
 use lock_testkit::TempFolder;
 use lock_testkit::fault::{Proxy, Request};
-use lock_testkit::support::{TEST_LIMIT, eventually, fixed_claim};
+use lock_testkit::support::{TEST_LIMIT, eventually, fixed_claim, soon};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use crate::fixture::{LONG, Namespace};
+use crate::fixture::{LONG, Namespace, SOME};
 
 const SHORT: Duration = Duration::from_millis(500);
 
@@ -157,6 +158,25 @@ async fn a_new_client_that_tries_once_waits_for_a_slow_write_after_quick_request
     }
 }
 
+#[tokio::test]
+async fn a_renewal_does_not_wait_for_the_replies_to_others() {
+    const STUCK: u64 = 16;
+
+    let namespace = Namespace::new();
+    let (backend, proxy) = namespace.through_proxy(&namespace.admin()).await;
+    let locks = Locks::new(backend);
+    let acquire = async |key: String| locks.lock(key).unwrap().with_lease(Lease::fixed(SOME)).acquire().await.unwrap();
+    let stuck = join_all((0..STUCK).map(|number| acquire(format!("stuck-{number}")))).await;
+    let other = acquire("other".to_owned()).await;
+    let replies = proxy.when(Request::command("update").with_part("stuck-")).every_time().hold_reply();
+    let (extended, ()) = tokio::join!(join_all(stuck.iter().map(|guard| guard.extend(LONG))), async {
+        soon(other.extend(LONG)).await.unwrap();
+        eventually("all writes are in flight at once", async || replies.times_seen() == STUCK).await;
+        replies.release();
+    });
+    assert!(extended.iter().all(Result::is_ok));
+}
+
 /// Adds a webhook that never answers to the writes of a namespace's Leases.
 fn add_silent_webhook(namespace: &Namespace<'_>, failure_policy: &str, seconds: u32) -> TcpListener {
     let (silent, labels) = (TcpListener::bind("127.0.0.1:0").unwrap(), json!({ "name": namespace.name }));
@@ -189,22 +209,21 @@ async fn a_client_connects_and_reads_while_a_webhook_stops_all_writes() {
 
 /// With real timeouts.
 mod full {
-    use lock_core::Locks;
-
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn with_default_options_a_holder_stays_and_a_job_runs_behind_a_silent_webhook() {
+    async fn with_default_options_a_hundred_locks_stay_and_a_job_runs_behind_a_silent_webhook() {
         let namespace = Namespace::new();
         let options = KubernetesOptions::new().with_kubeconfig(namespace.cluster.kubeconfig());
         let connect = async || Locks::new(namespace.connect_with(options.clone()).await);
-        let guard = connect().await.lock("leader").unwrap().acquire().await.unwrap();
+        let holder = connect().await;
+        let guards = join_all((0..100).map(async |key| holder.lock(key.to_string()).unwrap().acquire().await)).await;
         let _webhook = add_silent_webhook(&namespace, "Ignore", 5);
         sleep(Duration::from_secs(40)).await;
 
         let newcomer = connect().await;
         newcomer.lock("job").unwrap().try_acquire().await.unwrap().unwrap().release().await.unwrap();
         assert!(newcomer.backend().grown_request_limit().is_some());
-        guard.check().unwrap();
+        guards.into_iter().for_each(|guard| guard.unwrap().check().unwrap());
     }
 }
