@@ -16,6 +16,7 @@ pub(crate) mod login;
 mod managed_client;
 mod vote;
 mod watch;
+mod window;
 
 use std::fmt;
 use std::sync::Arc;
@@ -40,6 +41,7 @@ use self::connection::Answer;
 pub(crate) use self::keep_alive::KeepAlive;
 use self::vote::Vote;
 pub(crate) use self::watch::{ActiveWatch, WatchEvent, Watched};
+use self::window::Window;
 use crate::error::{Failure, OTHER_CLUSTER};
 use crate::options::Timeouts;
 
@@ -144,6 +146,10 @@ impl Endpoints {
 
     pub(crate) fn grown_timeout(&self) -> Option<Duration> {
         self.cluster.request_timeout.grown()
+    }
+
+    pub(crate) fn window(&self) -> &Window {
+        &self.cluster.window
     }
 
     /// Sends a transaction. Calls `txn` to build it for each attempt.

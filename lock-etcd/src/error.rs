@@ -38,6 +38,8 @@ pub(crate) enum Failure {
     LeaderChanged,
     /// A newer renewal decides which lease the key has, so this one must leave the key alone.
     Overtaken,
+    /// The renewal has waited for other renewals until it was too late to send it.
+    TooManyRenewals,
     /// The server's answer does not have the form that the request expects.
     UnexpectedAnswer(&'static str),
     /// The answer came from another cluster, so ours has not seen the request.
@@ -208,6 +210,11 @@ impl Failure {
                 "a newer renewal has overtaken this one".to_owned(),
                 "rely on the answer to that renewal",
             ),
+            Self::TooManyRenewals => Diagnosis::outage(
+                Effect::Unknown,
+                "the cluster is too slow to renew all locks in time".to_owned(),
+                "hold fewer locks, or use a longer ttl",
+            ),
             Self::UnexpectedAnswer(message) => Diagnosis::new(
                 ErrorKind::Backend,
                 Effect::Unknown,
@@ -267,6 +274,7 @@ impl Failure {
             | Self::LeaseUnproven
             | Self::LeaderChanged
             | Self::Overtaken
+            | Self::TooManyRenewals
             | Self::UnexpectedAnswer(_) => None,
         }
     }

@@ -26,7 +26,7 @@ pub(crate) mod renewal;
 use std::sync::Arc;
 
 use etcd_client::{
-    Compare, CompareOp, GetOptions, KeyValue, PutOptions, SortOrder, SortTarget, Txn, TxnOp, TxnResponse,
+    Compare, CompareOp, GetOptions, GetResponse, KeyValue, PutOptions, SortOrder, SortTarget, Txn, TxnOp, TxnResponse,
 };
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
@@ -34,7 +34,7 @@ use lock_core::backend::{Claim, Renewal, Stop};
 use lock_core::{Effect, Error};
 
 pub(crate) use self::answer::{Position, WaitOutcome};
-use self::answer::{Refusal, read_answer, revision};
+use self::answer::{Refusal, last_reads, revision};
 use self::claim_keys::ClaimKey;
 pub(crate) use self::claim_keys::ClaimKeys;
 pub(crate) use self::grant::{GrantState, grant};
@@ -47,6 +47,9 @@ use crate::error::{Failure, explain};
 use crate::keys;
 use crate::lease::{Lease, LeaseUse};
 use crate::leases::{Leases, await_proof};
+
+/// About how many bytes a transaction needs for a read, a comparison or a deletion, besides the key.
+const BYTES_PER_OPERATION: usize = 8;
 
 /// A claim's entry in the queue: its key and its lease. The key may not be in the store yet.
 #[derive(Debug)]
@@ -264,16 +267,7 @@ impl Holders<'_> {
 
     /// Checks in one transaction that each key still has its create revision. The answer also proves the keep-alive.
     async fn verify(&self, items: &[BatchItem<'_>]) -> Vec<IndexedRenewal> {
-        let check = self.leases.endpoints.read_txn(|| {
-            let ours = |item: &BatchItem<'_>| {
-                Compare::create_revision(&*item.state.key, CompareOp::Equal, item.state.revision)
-            };
-            let read = |item: &BatchItem<'_>| TxnOp::get(&*item.state.key, Some(GetOptions::new().with_keys_only()));
-            Txn::new()
-                .when(items.iter().map(ours).collect::<Vec<_>>())
-                .or_else(items.iter().map(read).collect::<Vec<_>>())
-        });
-        let (answer, is_proven) = match await_proof(&self.lease, check).await {
+        let (reads, is_proven) = match self.read_keys(items).await {
             Ok(answered) => answered,
             Err(failure) if failure.is_too_large() && items.len() > 1 => {
                 self.lease.limit_keys_per_check(items.len() / 2);
@@ -283,13 +277,23 @@ impl Holders<'_> {
         };
         let renewal = is_proven.then(|| Renewal::new(self.lease.alive_since(), self.lease.granted));
         let renewal = renewal.ok_or_else(|| explain(Failure::LeaderChanged, "renew"));
-        let mut reads = answer.op_responses().into_iter().map(read_answer);
-        let answer = |item: &BatchItem<'_>| {
-            let found = reads.next().flatten().and_then(|read| read.kvs().first().map(KeyValue::create_revision));
-            let is_there = answer.succeeded() || found == Some(item.state.revision);
+        let answer = |(item, read): (&BatchItem<'_>, GetResponse)| {
+            let is_there = read.kvs().first().is_some_and(|kv| kv.create_revision() == item.state.revision);
             if is_there { item.answer(renewal.clone()) } else { item.lost() }
         };
-        items.iter().map(answer).collect()
+        items.iter().zip(reads).map(answer).collect()
+    }
+
+    /// Returns one read for each item, and whether the answer proves the keep-alive.
+    async fn read_keys(&self, items: &[BatchItem<'_>]) -> Result<(Vec<GetResponse>, bool), Failure> {
+        let endpoints = &self.leases.endpoints;
+        let bytes = items.iter().map(|item| item.state.key.len() + BYTES_PER_OPERATION).sum();
+        let _room = endpoints.window().enter(bytes, items.iter().map(|item| item.deadline).max().flatten()).await?;
+        // Comparisons alone would not do, because a member answers a transaction without reads from its own state.
+        let read = |item: &BatchItem<'_>| TxnOp::get(&*item.state.key, Some(GetOptions::new().with_keys_only()));
+        let check = endpoints.read_txn(|| Txn::new().and_then(Vec::from_iter(items.iter().map(read))));
+        let (answer, is_proven) = await_proof(&self.lease, check).await?;
+        Ok((last_reads(&answer, items.len())?, is_proven))
     }
 }
 
@@ -300,6 +304,8 @@ pub(crate) async fn delete(endpoints: &Endpoints, key: &[u8], revision: i64) -> 
 
 /// Deletes the keys if each still has its create revision, and otherwise none. Returns whether it did.
 async fn delete_all(endpoints: &Endpoints, keys: &[(&[u8], i64)]) -> Result<bool, Failure> {
+    let bytes = keys.iter().map(|(key, _)| 2 * (key.len() + BYTES_PER_OPERATION)).sum();
+    let _room = endpoints.window().enter(bytes, None).await?;
     let delete = endpoints.txn(|| {
         let ours = keys.iter().map(|&(key, revision)| Compare::create_revision(key, CompareOp::Equal, revision));
         let deletes = keys.iter().map(|&(key, _)| TxnOp::delete(key, None));

@@ -12,6 +12,7 @@ use lock_core::Moment;
 use lock_core::backend::{Replacement, RequestLimit};
 use tokio::time::Instant;
 
+use super::window::Window;
 use crate::diagnosis::is_from_server;
 use crate::error::Failure;
 
@@ -26,12 +27,15 @@ pub(crate) struct Cluster {
     pub(crate) probe_key: String,
     /// All members share one request timeout, because every request waits for the same leader.
     pub(crate) request_timeout: RequestLimit,
+    /// All members share one window, because requests go to one member at a time.
+    pub(super) window: Window,
 }
 
 impl Cluster {
     pub(crate) fn new(id: Option<u64>, probe_key: String, request_timeout: RequestLimit) -> Arc<Self> {
         let replacement = id.is_none().then(Replacement::default);
-        Arc::new(Self { id: id.map_or_else(OnceLock::new, OnceLock::from), replacement, probe_key, request_timeout })
+        let id = id.map_or_else(OnceLock::new, OnceLock::from);
+        Arc::new(Self { id, replacement, probe_key, request_timeout, window: Window::new() })
     }
 
     /// Reads from the member's own state. The key is new each time, because a proxy may cache such reads.

@@ -84,6 +84,7 @@ async fn send_after_read(
     let (mut keeper, mut replies) = opened?;
     // Record the delay after this first round trip, so that the timeout grows early if the cluster is slow.
     connection.cluster().request_timeout.note_delay(began.elapsed());
+    connection.cluster().window.note_round_trip(began.elapsed());
     let mut reads = 1;
     loop {
         let reader = read?.header().map_or(0, ResponseHeader::member_id);

@@ -25,5 +25,6 @@ mod recovery;
 mod relay;
 mod requests;
 mod secrets;
+mod slow;
 mod stopping;
 mod waiting;

@@ -1,0 +1,81 @@
+//! Many locks on a cluster whose replies are late.
+
+use std::time::Duration;
+
+use lock_core::backend::{Backend, Renew};
+use lock_core::{Error, ErrorKind, Moment, Release};
+use lock_etcd::Etcd;
+use lock_testkit::fault::{Direction, Request};
+use lock_testkit::support::{acquire, renewed_claim};
+
+use crate::fixture::{etcd_at, one, patient, proxy, renew, secs, url};
+
+#[tokio::test]
+async fn a_renewal_names_its_key_once() {
+    const QUEUE: &[u8] = b"hasp/a/";
+
+    let cluster = one();
+    let proxy = proxy(&cluster);
+    let etcd = etcd_at(url(&proxy)).await;
+    renew(&etcd, &acquire(&etcd, &renewed_claim("a", secs(600))).await).await.unwrap();
+    let check = proxy.recent().into_iter().rfind(|words| words[0] == "Txn").unwrap().remove(1);
+    assert_eq!(check.windows(QUEUE.len()).filter(|part| *part == QUEUE).count(), 1);
+}
+
+#[tokio::test]
+async fn checks_that_exceed_the_window_wait_and_are_not_sent_too_late() {
+    let cluster = one();
+    let proxy = proxy(&cluster);
+    // With this prefix, the window has room for one transaction.
+    let etcd = Etcd::connect_with([url(&proxy)], patient().with_prefix("p".repeat(250))).await.unwrap();
+    let held = acquire(&etcd, &renewed_claim("a", secs(600))).await;
+    proxy.set_delay(Direction::ToClient, Duration::from_millis(300));
+    let mut batch = [Renew::new(&held, held.ttl); 3 * 128];
+    batch[..2 * 128].iter_mut().for_each(|renew| renew.deadline = Some(Moment::now()));
+    let answers = etcd.renew(&batch).await;
+    let errors = Vec::from_iter(answers.chunks(128).map(|check| check[0].as_ref().err().map(Error::kind)));
+    assert_eq!(errors, [None, Some(ErrorKind::Unavailable), None]);
+}
+
+#[tokio::test]
+async fn a_release_takes_its_share_of_the_window() {
+    let cluster = one();
+    let proxy = proxy(&cluster);
+    // With this prefix, a release fills the window.
+    let etcd = Etcd::connect_with([url(&proxy)], patient().with_prefix("p".repeat(24_000))).await.unwrap();
+    let first = acquire(&etcd, &renewed_claim("a", secs(600))).await;
+    let second = acquire(&etcd, &renewed_claim("b", secs(600))).await;
+    proxy.set_delay(Direction::ToClient, Duration::from_millis(300));
+    renew(&etcd, &first).await.unwrap();
+    let reply = proxy.when(Request::command("Txn")).hold_reply();
+    let (released, ()) = tokio::join!(etcd.release(&first), async {
+        reply.seen().await;
+        let mut late = Renew::new(&second, second.ttl);
+        late.deadline = Some(Moment::now());
+        assert_eq!(etcd.renew(&[late]).await.remove(0).unwrap_err().kind(), ErrorKind::Unavailable);
+        reply.release();
+    });
+    assert_eq!(released.unwrap(), Release::Released);
+}
+
+/// With real timeouts.
+mod full {
+    use futures_util::future::join_all;
+    use lock_core::Locks;
+
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn with_default_options_two_thousand_locks_survive_replies_that_are_three_seconds_late() {
+        let cluster = one();
+        let proxy = proxy(&cluster);
+        let (locks, mut guards) = (Locks::new(Etcd::connect([url(&proxy)]).await.unwrap()), Vec::new());
+        let acquire = async |order| locks.lock(format!("orders/{order}")).unwrap().acquire().await.unwrap();
+        for first in (0..2_000).step_by(20) {
+            guards.extend(join_all((first..first + 20).map(acquire)).await);
+        }
+        proxy.set_delay(Direction::ToClient, secs(3));
+        tokio::time::sleep(secs(45)).await;
+        assert_eq!(guards.iter().filter(|guard| guard.is_held()).count(), guards.len());
+    }
+}
