@@ -312,7 +312,8 @@ impl Table {
             is_last: renew.last && ttl.is_ok(),
             token: stored(renew.grant.fencing_token),
         }));
-        let answer = self.renewals.run(&self.connections, &self.statements, rows, &extensions).await;
+        let deadline = batch.iter().map(|renew| renew.deadline).max().flatten();
+        let answer = self.renewals.run(&self.connections, &self.statements, rows, &extensions, deadline).await;
         let answer = match answer.map_err(|failure| explain(failure, NAME, "renew")) {
             Err(error) if self.is_gone(&error).await => {
                 Err(Error::new(ErrorKind::Lost, Effect::None, NAME, "renew", "the table of the lock is gone")

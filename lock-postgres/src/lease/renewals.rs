@@ -4,8 +4,10 @@
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use lock_core::backend::batch::{Batches, Outcome};
+use lock_core::backend::timeout;
 use lock_core::{LockKey, Moment};
 
 use super::statements::Statements;
@@ -69,6 +71,7 @@ impl Renewals {
         statements: &Arc<Statements>,
         rows: Rows,
         extensions: &[Extension],
+        deadline: Option<Moment>,
     ) -> Result<Renewed, Failure> {
         let request = Request { connections: Arc::clone(connections), statements: Arc::clone(statements), rows };
         let running = match rows {
@@ -79,7 +82,7 @@ impl Renewals {
         let size = extensions.len() * BATCH_BYTES / connections.grown_timeout().map_or(USUAL_BATCH, |_| BATCH);
         let send = |calls, reserved| request.clone().send_together(calls, reserved);
         match running
-            .in_turn(size, |calls| calls.push(extensions.to_vec()), connections.reserve_for_renewal(), send)
+            .in_turn(size, |calls| calls.push(extensions.to_vec()), reserve_in_time(connections, deadline), send)
             .await?
         {
             Outcome::Alone(reserved) => request.send(extensions, reserved).await,
@@ -87,6 +90,16 @@ impl Renewals {
             Outcome::Answered(None) => request.send(extensions, connections.reserve_for_renewal().await?).await,
         }
     }
+}
+
+/// Waits for the connection. On a slow server, a renewal leaves the queue when its answer would come after `deadline`,
+/// so that those behind it can still be in time.
+async fn reserve_in_time(connections: &Connections, deadline: Option<Moment>) -> Result<Reservation, Failure> {
+    // A grown timeout allows for two round trips.
+    let spare = connections.grown_timeout().zip(deadline).map(|(grown, end)| end.remaining().saturating_sub(grown / 2));
+    // The pool offers its suspect connections only after one request timeout.
+    let max_wait = spare.unwrap_or(Duration::MAX).max(connections.request_timeout().saturating_mul(2));
+    timeout(max_wait, connections.reserve_for_renewal()).await.unwrap_or(Err(Failure::AllInUse(1)))
 }
 
 #[derive(Clone)]

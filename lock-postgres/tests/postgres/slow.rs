@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use lock_core::backend::{Backend as _, Grant, Renew};
-use lock_core::{ErrorKind, Mode, Release};
+use lock_core::{ErrorKind, Mode, Moment, Release};
 use lock_postgres::Lease;
 use lock_testkit::fault::{Direction, Proxy, Request};
 use lock_testkit::support::{acquire, acquire_with_retries, eventually, renewed_claim as claim, soon};
@@ -48,6 +48,24 @@ async fn a_connection_that_answers_late_renews_without_a_login() {
     proxy.set_connect_delay(LONG);
     proxy.set_delay(Direction::ToClient, Duration::from_millis(1_100));
     until_renewed(&lease, &held).await;
+}
+
+#[tokio::test]
+async fn a_renewal_leaves_the_queue_of_a_slow_server_when_it_would_be_too_late() {
+    let fixture = Fixture::start().await;
+    let proxy = Proxy::start_postgres(fixture.server.addr()).unwrap();
+    let (lease, held) = holder(&fixture.server.url_at(proxy.addr())).await;
+    // A hold needs its own statement, so the last renewal waits for two.
+    let hold = acquire_with_retries(&lease, &claim("b", LONG).with_mode(Mode::Shared)).await;
+    let mut renewals = [&held, &hold, &held].map(|grant| [Renew::new(grant, LONG)]);
+    renewals[2][0].deadline = Some(Moment::now());
+    proxy.set_delay(Direction::ToClient, Duration::from_millis(1_100));
+    until_renewed(&lease, &held).await;
+    eventually("only the late renewal fails", async || {
+        let answers = join_all(renewals.iter().map(|batch| lease.renew(batch))).await;
+        answers.iter().map(|answers| answers[0].is_ok()).eq([true, true, false])
+    })
+    .await;
 }
 
 #[tokio::test]
