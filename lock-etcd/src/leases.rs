@@ -113,14 +113,21 @@ impl Leases {
     /// Restarts the ttl for a renewal. While the cluster is slow, a session also accepts the late answer to an earlier
     /// keep-alive. That gives an earlier deadline, but a new keep-alive would need two more round trips.
     pub(crate) async fn keep_alive_soon(&self, lease: &Arc<Lease>) -> Result<(), Failure> {
-        let earlier = async {
-            lease.next_keep_alive().await;
-            lease.is_session && self.endpoints.grown_timeout().is_some()
+        let started = Moment::now();
+        // This needs no turn, because a later renewal may already have taken that for the next keep-alive.
+        let of_another_caller = async {
+            loop {
+                lease.next_keep_alive().await;
+                let is_new = lease.last_keep_alive().is_some_and(|kept| kept.sent_at >= started);
+                if is_new || lease.is_session && self.endpoints.grown_timeout().is_some() {
+                    break;
+                }
+            }
         };
         tokio::select! {
             biased;
             own = self.keep_alive(lease) => own,
-            true = earlier => Ok(()),
+            () = of_another_caller => Ok(()),
         }
     }
 

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use lock_core::backend::{Backend, Renew};
 use lock_core::{Error, ErrorKind, Moment, Release};
 use lock_etcd::Etcd;
 use lock_testkit::fault::{Direction, Request};
-use lock_testkit::support::{acquire, renewed_claim};
+use lock_testkit::support::{acquire, renewed_claim, soon};
 
-use crate::fixture::{etcd_at, one, patient, proxy, renew, secs, url};
+use crate::fixture::{etcd, etcd_at, one, patient, proxy, renew, secs, url};
 
 #[tokio::test]
 async fn a_renewal_names_its_key_once() {
@@ -56,6 +57,19 @@ async fn a_release_takes_its_share_of_the_window() {
         reply.release();
     });
     assert_eq!(released.unwrap(), Release::Released);
+}
+
+#[tokio::test]
+async fn a_renewal_whose_keep_alive_was_answered_does_not_wait_for_the_next_one() {
+    let cluster = one();
+    let etcd = etcd(&cluster).await;
+    let held = acquire(&etcd, &renewed_claim("a", secs(600))).await;
+    let [mut first, mut waiting, mut last] = [(); 3].map(|()| Box::pin(renew(&etcd, &held)));
+    assert!((&mut first).now_or_never().is_none() && (&mut waiting).now_or_never().is_none());
+    first.await.unwrap();
+    renew(&etcd, &held).await.unwrap();
+    assert!((&mut last).now_or_never().is_none());
+    soon(waiting).await.unwrap();
 }
 
 /// With real timeouts.
