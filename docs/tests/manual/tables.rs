@@ -74,12 +74,14 @@ fn the_page_of_hasp_has_all_exit_codes() {
 
 #[test]
 fn the_readme_repeats_the_measured_figures() {
-    let measured = table("figures.md", "uncontended");
+    let row = |workload, name: &str| table("figures.md", workload).into_iter().find(|row| row[0] == name).unwrap();
+    let to_floor = |row: &[String]| format!("{} times", row[6].split(' ').next().unwrap());
     for shown in table("../README.md", "lock") {
-        let row = measured.iter().find(|row| row[0] == shown[0]).unwrap();
-        let to_floor = format!("{} times", row[6].split(' ').next().unwrap());
-        assert_eq!([&shown[1], &shown[2]], [&row[1], &to_floor], "{}", shown[0]);
+        let (network, loopback) = (row("slow-network", &format!("{}, 1", shown[0])), row("uncontended", &shown[0]));
+        assert_eq!(shown[1..], [to_floor(&network), to_floor(&loopback), loopback[1].clone()], "{}", shown[0]);
     }
+    let round_trip = format!("a round trip of {:.1} ms", median("slow-network", "raw-set-nx, 1") / 2_000.0);
+    assert!(read("../README.md").contains(&round_trip), "the README lacks: {round_trip}");
 }
 
 #[test]
