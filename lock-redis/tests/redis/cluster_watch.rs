@@ -2,7 +2,7 @@
 
 use lock_core::backend::Backend;
 use lock_redis::{Connection, Reentrant, ReentrantOptions, Token, TokenOptions};
-use lock_testkit::support::{acquire, eventually, fixed_claim};
+use lock_testkit::support::{acquire, eventually, fixed_claim, soon};
 use lock_testkit::{RedisCluster, RedisServer};
 
 use crate::failovers::{count, take_over};
@@ -49,6 +49,27 @@ async fn token(connection: &Connection) -> Token {
     Token::from_connection(connection.clone(), TokenOptions::new()).await.unwrap()
 }
 
+/// Whether `node` redirects commands for the slot of `{a}` to `master`.
+fn names(node: &RedisServer, master: &RedisServer) -> bool {
+    node.command::<()>(&["GET", "a"]).is_err_and(|redirect| redirect.to_string().ends_with(&master.addr().to_string()))
+}
+
+/// Turns the last replica into a master without slots.
+async fn add_master(cluster: &RedisCluster) -> usize {
+    let (new, others) = cluster.split_last().unwrap();
+    new.command::<()>(&["CLUSTER", "RESET"]).unwrap();
+    for other in others {
+        let (_, bus): (String, String) = other.command(&["CONFIG", "GET", "cluster-port"]).unwrap();
+        new.command::<()>(&["CLUSTER", "MEET", "127.0.0.1", &other.port().to_string(), &bus]).unwrap();
+    }
+    let knows_four_masters = |node: &RedisServer| {
+        let ask = |subcommand| node.command::<String>(&["CLUSTER", subcommand]).unwrap();
+        ask("NODES").matches("master").count() == 4 && ask("INFO").contains("cluster_state:ok")
+    };
+    eventually("all nodes know the new master", async || cluster.iter().all(knows_four_masters)).await;
+    others.len()
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_without_leases_or_waiters_asks_nothing_and_leaves_a_deposed_master_before_its_next_grant() {
     let cluster = start_cluster();
@@ -63,14 +84,56 @@ async fn a_client_without_leases_or_waiters_asks_nothing_and_leaves_a_deposed_ma
     until_quiet(&cluster).await;
 
     take_over(old, new);
-    let names_new = |node: &RedisServer| {
-        let redirect = node.command::<()>(&["GET", "a"]).unwrap_err();
-        redirect.to_string().ends_with(&new.addr().to_string())
-    };
     let others = || (0..3).filter(|other| *other != at).map(|other| &cluster[other]);
-    eventually("the other masters know the new one", async || others().all(names_new)).await;
+    eventually("the other masters know the new one", async || others().all(|other| names(other, new))).await;
     acquire(&token, &fixed_claim("{a}after", LONG)).await;
     assert!(new.command::<bool>(&["EXISTS", "hasp:{a}after"]).unwrap());
+}
+
+/// The client has one seed. Of the masters that it knows, only the deposed one answers.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn after_a_pause_the_replicas_outvote_a_deposed_master() {
+    let cluster = start_cluster();
+    let at = cluster.master_of(cluster.slot("a").unwrap()).unwrap();
+    let (old, new) = (&cluster[at], &cluster[at + 3]);
+    // The slots list only replicas that have received something.
+    let lists_replicas = || {
+        for master in &cluster[..3] {
+            master.command::<()>(&["EVAL", "redis.call('PUBLISH', 'c', '')", "0"]).unwrap();
+        }
+        old.command::<Vec<Vec<redis::Value>>>(&["CLUSTER", "SLOTS"]).unwrap().iter().all(|range| range.len() == 4)
+    };
+    eventually("the slots list all replicas", async || lists_replicas()).await;
+    let token = token(&Connection::connect_cluster([old.url()], long_limit()).await.unwrap()).await;
+    until_quiet(&cluster).await;
+
+    take_over(old, new);
+    let others = || (0..3).filter(|other| *other != at);
+    eventually("the replicas know the new master", async || others().all(|other| names(&cluster[other + 3], new)))
+        .await;
+    others().for_each(|other| cluster[other].kill().unwrap());
+    acquire(&token, &fixed_claim("{a}after", LONG)).await;
+    assert!(new.command::<bool>(&["EXISTS", "hasp:{a}after"]).unwrap());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_redirect_to_an_added_master_makes_the_client_read_the_slots_and_confirm_its_locks_there() {
+    let cluster = start_cluster();
+    let added = add_master(&cluster).await;
+    let client = token(&connect_with_keys(&cluster, &["~*"]).await).await;
+    let grant = acquire(&client, &fixed_claim("{a}held", LONG)).await;
+    cluster.move_slot(cluster.slot("a").unwrap(), added).unwrap();
+    // This loads the script. Otherwise the client would send its request twice, and read the slots in between.
+    acquire(&token(&connect_with_keys(&cluster, &["~*"]).await).await, &fixed_claim("{a}other", LONG)).await;
+    // As if this master had meanwhile replaced another one that had the lock.
+    cluster[added].command::<()>(&["DEL", "hasp:{a}held"]).unwrap();
+
+    let read = reads_of_slots(&cluster);
+    acquire(&client, &fixed_claim("{a}redirected", LONG)).await;
+    let probed = probes(&cluster);
+    eventually("the client checks", async || reads_of_slots(&cluster) > read || probes(&cluster) >= probed + 4).await;
+    assert!(reads_of_slots(&cluster) > read);
+    soon(grant.loss.as_ref().unwrap().fired()).await;
 }
 
 /// A new master could lack the release, so the client follows failovers until the lease would have ended.

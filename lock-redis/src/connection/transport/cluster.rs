@@ -12,6 +12,7 @@
 //! then fail with `Unavailable` and are retried. This also affects a free lock whose fence still exists. Renewals are
 //! sent separately, so a node that is down does not fail the renewals on other nodes.
 
+mod catch_up;
 mod probes;
 mod slots;
 pub(super) mod watch;
@@ -30,7 +31,7 @@ use lock_core::Moment;
 use lock_core::backend::wait::Turn;
 use redis::{Client, Cmd, ConnectionInfo, FromRedisValue, Pipeline, RedisResult, ServerError, Value};
 
-use self::slots::{Slots, master_in, masters_in, slot_of, slots};
+use self::slots::{Slots, master_in, masters_in, replicas_in, slot_of, slots};
 use self::watch::Watch;
 use crate::connection::options::ConnectionOptions;
 use crate::connection::subscriptions::{PubSubNode, PubSubReply, Subscriptions};
@@ -66,6 +67,8 @@ pub(crate) struct Cluster {
     topology: Mutex<Topology>,
     /// Held by the request that reads the slots; the others wait for it.
     reading_slots: Turn,
+    /// The same for the request that catches up after a pause.
+    catching_up: Turn,
     /// Notified when a slow master has confirmed the slots.
     confirmed: Notify,
     watch: Watch,
@@ -75,6 +78,8 @@ pub(crate) struct Cluster {
 #[derive(Default)]
 struct Topology {
     masters: Vec<Slots>,
+    /// The replicas in the latest answer, with the addresses that the cluster announces.
+    replicas: HashSet<Address>,
     nodes: HashMap<Address, Arc<Node>>,
     /// Nodes that may no longer be masters. A request for one of them reads the slots again first.
     suspected: HashSet<Address>,
@@ -83,6 +88,12 @@ struct Topology {
     /// The master that has last answered a question about the slots. It gets the requests that any master can answer.
     answering: Option<Address>,
     read_at: Option<Moment>,
+}
+
+impl Topology {
+    fn has_master(&self, node: &Address) -> bool {
+        self.masters.iter().any(|slots| slots.master == *node)
+    }
 }
 
 struct Node {
@@ -107,6 +118,7 @@ impl Cluster {
             sharded: AtomicBool::new(false),
             topology: Mutex::default(),
             reading_slots: Turn::default(),
+            catching_up: Turn::default(),
             confirmed: Notify::new(),
             watch: Watch::new(),
             failovers: Failovers::default(),
@@ -187,7 +199,7 @@ impl Cluster {
     }
 
     async fn command(&self, command: &Cmd, slot: Option<u16>) -> Result<Value, Failure> {
-        self.catch_up().await;
+        self.catch_up().await?;
         let until = Moment::now().saturating_add(self.options.request_limit);
         let mut address = self.master_of(slot).await?;
         let mut asking = false;
@@ -206,6 +218,7 @@ impl Cluster {
                     }
                     let redirected = address.redirected(&error).map(|address| self.options.reachable(address));
                     address = redirected.ok_or_else(|| Failure::from(error).at(&address.to_string().into()))?;
+                    self.note_redirect(&address);
                 }
                 Err(failure) => {
                     let is_timeout = matches!(failure.cause, Cause::Timeout(_));
@@ -238,7 +251,7 @@ impl Cluster {
 
     /// A dedicated connection to the node that has `key`.
     pub(crate) async fn dedicated(&self, key: &str, purpose: Purpose) -> Result<DedicatedSocket, Failure> {
-        self.catch_up().await;
+        self.catch_up().await?;
         let address = self.master_of(Some(slot(key))).await?;
         DedicatedSocket::take(&self.node(&address)?.requests, purpose, self.options.request_limit).await.inspect_err(
             |failure| {
@@ -260,7 +273,7 @@ impl Cluster {
 
     /// Reads the slots and returns all masters, for a command that every master must get.
     pub(crate) async fn masters(&self) -> Result<Vec<Address>, Failure> {
-        self.catch_up().await;
+        self.catch_up().await?;
         self.read_slots(self.options.request_limit / 2).await?;
         Ok(self.known_masters().into_iter().collect())
     }
@@ -318,8 +331,7 @@ impl Cluster {
         let limit = self.options.request_limit / 2;
         let late_at = Moment::now().saturating_add(limit / 4);
         let Ok(_turn) = timeout(limit, self.reading_slots.take(limit / 2)).await else {
-            let message = format!("none of {} reported the slots within {limit:?}", self.names());
-            return Err(Cause::Master(message).into());
+            return Err(self.no_slots_within(limit));
         };
         // Another request may have read the slots meanwhile.
         if self.known_master(slot).is_none() && !self.has_fresh_slots() {
@@ -388,21 +400,23 @@ impl Cluster {
                 Err(failure) => failed.push(failure.before_sending().at(&address.to_string().into())),
             }
         }
-        match (from_suspect, Failure::combined(failed)) {
-            (Some(masters), _) => {
-                self.set_slots(&masters);
-                Ok(())
-            }
-            (None, Some(failure)) => Err(failure),
-            (None, None) => Err(Cause::Master(format!("{} report no slots", self.names())).into()),
-        }
+        self.set_slots(&from_suspect.ok_or_else(|| self.no_slots(failed))?);
+        Ok(())
+    }
+
+    /// The failure if no node has reported slots, where `failed` are the failures of those that did not answer.
+    fn no_slots(&self, failed: Vec<Failure>) -> Failure {
+        Failure::combined(failed).unwrap_or_else(|| Cause::Master(format!("{} report no slots", self.names())).into())
+    }
+
+    fn no_slots_within(&self, limit: Duration) -> Failure {
+        Cause::Master(format!("none of {} reported the slots within {limit:?}", self.names())).into()
     }
 
     /// Whether `node` may have missed a failover: it is not a known master, and its answer names a former master.
     fn may_be_outdated(&self, node: &Address, answer: &[Slots]) -> bool {
         let topology = self.topology();
-        answer.iter().any(|slots| topology.former.contains(&slots.master))
-            && topology.masters.iter().all(|slots| slots.master != *node)
+        answer.iter().any(|slots| topology.former.contains(&slots.master)) && !topology.has_master(node)
     }
 
     /// Asks a node about the cluster. It uses the connection for requests, because the node may accept no new one.
@@ -416,7 +430,10 @@ impl Cluster {
     async fn ask_for_slots(&self, address: &Address, limit: Duration) -> Result<Vec<Slots>, Failure> {
         let answer: Vec<Value> =
             typed(self.ask_node(address, Request::One(redis::cmd("CLUSTER").arg("SLOTS")), limit).await)?;
-        let slots = answer.into_iter().filter_map(|range| slots(range, address));
+        if !answer.is_empty() {
+            self.topology().replicas = replicas_in(&answer, address);
+        }
+        let slots = answer.iter().filter_map(|range| slots(range, address));
         let slots = Vec::from_iter(slots.map(|slots| Slots { master: self.options.reachable(slots.master), ..slots }));
         if slots.iter().any(|slots| slots.master == *address) {
             self.note_answering(address);
@@ -450,12 +467,17 @@ impl Cluster {
             let kept: HashSet<_> = masters.iter().map(|slots| &slots.master).collect();
             topology.answering.take_if(|master| !kept.contains(&*master));
             topology.former.retain(|master| !kept.contains(master));
-            // If the old master still has other slots, this is a migration and not a failover, so no write is lost.
+            // A slot that moves between masters which both stay has migrated, so no write is lost.
             for slots in before.iter().filter(|slots| !kept.contains(&slots.master)) {
                 self.failovers.note(slots.first..=slots.last);
                 if topology.former.insert(slots.master.clone()) {
                     tracing::info!(old = %slots.master, "a master of the Redis Cluster has been replaced");
                 }
+            }
+            // Slots may have migrated to a master unnoticed, and a new master may be the successor of that one.
+            let earlier = masters_in(&before);
+            for slots in masters.iter().filter(|slots| !earlier.is_empty() && !earlier.contains(&slots.master)) {
+                self.failovers.note(slots.first..=slots.last);
             }
             (before, topology.nodes.extract_if(|address, _| !kept.contains(address)).collect())
         };

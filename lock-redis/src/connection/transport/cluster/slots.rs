@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use redis::{Arg, Cmd, Value};
+use redis::{Arg, Cmd, Value, from_redis_value_ref};
 
 use crate::wire::address::Address;
 use crate::wire::slot::slot;
@@ -40,18 +40,24 @@ pub(super) fn slot_of(command: &Cmd) -> Option<u16> {
 
 /// Reads one range of CLUSTER SLOTS: the first slot, the last slot, the master (host, port, and more), and its
 /// replicas.
-pub(super) fn slots(range: Value, answered_by: &Address) -> Option<Slots> {
-    let (first, last, master): (u16, u16, Vec<Value>) = {
-        let Value::Array(mut parts) = range else { return None };
-        parts.truncate(3);
-        redis::from_redis_value(Value::Array(parts)).ok()?
-    };
-    let mut master = master.into_iter();
-    let host = redis::from_redis_value::<Option<String>>(master.next()?).ok()?;
-    let port = redis::from_redis_value(master.next()?).ok()?;
-    // If the reply has no host for the master, the host is that of the node that was asked.
+pub(super) fn slots(range: &Value, answered_by: &Address) -> Option<Slots> {
+    let [first, last, master, ..] = range.as_sequence()? else { return None };
+    let (first, last) = (from_redis_value_ref(first).ok()?, from_redis_value_ref(last).ok()?);
+    Some(Slots { first, last, master: node(master, answered_by)? })
+}
+
+/// The replicas in all ranges of CLUSTER SLOTS.
+pub(super) fn replicas_in(ranges: &[Value], answered_by: &Address) -> HashSet<Address> {
+    let replicas = ranges.iter().filter_map(|range| range.as_sequence()?.get(3..)).flatten();
+    replicas.filter_map(|replica| node(replica, answered_by)).collect()
+}
+
+fn node(node: &Value, answered_by: &Address) -> Option<Address> {
+    let [host, port, ..] = node.as_sequence()? else { return None };
+    let host = from_redis_value_ref::<Option<String>>(host).ok()?;
+    // If the reply has no host for the node, the host is that of the node that was asked.
     let host = host.filter(|host| !matches!(&**host, "" | "?")).unwrap_or_else(|| answered_by.host.clone());
-    Some(Slots { first, last, master: Address { host, port } })
+    Some(Address { host, port: from_redis_value_ref(port).ok()? })
 }
 
 #[cfg(test)]
@@ -77,7 +83,7 @@ mod tests {
     #[test]
     fn the_slots_of_each_server_version_are_understood() {
         let answered_by = Address { host: "seed".into(), port: 1 };
-        let range = |text: &str| slots(redis::parse_redis_value(text.as_bytes()).unwrap(), &answered_by);
+        let range = |text: &str| slots(&redis::parse_redis_value(text.as_bytes()).unwrap(), &answered_by);
         let expected =
             |host: &str| Some(Slots { first: 0, last: 5, master: Address { host: host.into(), port: 7000 } });
         let seven = "*3\r\n:0\r\n:5\r\n*4\r\n$2\r\nh1\r\n:7000\r\n$2\r\nid\r\n*2\r\n$8\r\nhostname\r\n$1\r\nx\r\n";

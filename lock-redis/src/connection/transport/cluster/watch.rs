@@ -5,17 +5,15 @@
 //! `CLUSTER SLOTS` does not show which of two answers is newer. So a new set of masters needs a majority of the votes
 //! of all old and new masters.
 //!
-//! A client without leases, waiters or requests asks nothing. Its next request first [catches up](Cluster::catch_up).
+//! A client without leases, waiters or requests asks nothing. Its next request first [catches up](super::catch_up).
 
 use std::collections::HashSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use lock_core::Moment;
 use lock_core::backend::timeout;
-use lock_core::backend::wait::Turn;
 use tokio::time::{Instant, sleep_until};
 
 use super::probes::Probes;
@@ -27,15 +25,13 @@ use crate::wire::address::Address;
 const INTERVAL: Duration = Duration::from_millis(400);
 
 /// How long the checks go on after a request. If they pause for this long, the next request must catch up.
-const PAUSE: Duration = Duration::from_secs(1);
+pub(super) const PAUSE: Duration = Duration::from_secs(1);
 
 /// How often a check reads all slots. A probe does not show a master that was added to the cluster.
 const ALL_SLOTS_INTERVAL: Duration = Duration::from_secs(30);
 
 pub(super) struct Watch {
     times: Mutex<Times>,
-    /// Held by the request that catches up; the others wait for it.
-    catching_up: Turn,
     pub(super) probes: Probes,
 }
 
@@ -44,6 +40,8 @@ struct Times {
     needed_until: Moment,
     /// Until when requests may rely on the known masters.
     current_until: Moment,
+    /// An unknown node that a redirect has named, and until when the checks look for its slots.
+    new_master: Option<(Address, Moment)>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -54,15 +52,15 @@ enum Question {
 
 impl Watch {
     pub(super) fn new() -> Self {
-        let times = Mutex::new(Times { needed_until: Moment::now(), current_until: Moment::now() });
-        Self { times, catching_up: Turn::default(), probes: Probes::default() }
+        let times = Mutex::new(Times { needed_until: Moment::now(), current_until: Moment::now(), new_master: None });
+        Self { times, probes: Probes::default() }
     }
 
     pub(super) fn note_current(&self) {
         self.times().current_until = Moment::now().saturating_add(PAUSE);
     }
 
-    fn is_current(&self) -> bool {
+    pub(super) fn is_current(&self) -> bool {
         Moment::now() < self.times().current_until
     }
 
@@ -99,7 +97,7 @@ pub(crate) async fn run(cluster: &Cluster) {
                     round.rotate_left(first);
                 }
                 let Some(master) = round.pop() else { continue };
-                let question = if Instant::now() < all_slots_due {
+                let question = if Instant::now() < all_slots_due && !cluster.expects_new_master() {
                     Question::Probe
                 } else {
                     all_slots_due = Instant::now() + ALL_SLOTS_INTERVAL;
@@ -132,73 +130,45 @@ impl Cluster {
         Moment::now() < needed_until || self.subscriptions.has_waiters()
     }
 
-    /// Runs before each request. After a pause, it finds the failovers that have happened meanwhile.
-    pub(super) async fn catch_up(&self) {
-        if !self.watch.is_current() {
-            self.check_majority().await;
+    /// Notes that a request was redirected to `node`. If that is a new master, the next checks look for its slots.
+    pub(super) fn note_redirect(&self, node: &Address) {
+        if !self.topology().has_master(node) {
+            self.watch.times().new_master = Some((node.clone(), Moment::now().saturating_add(ALL_SLOTS_INTERVAL)));
         }
-        self.watch_until(Moment::now().saturating_add(PAUSE));
     }
 
-    /// Checks all masters, until most of them have answered. Masters that are down must not stop the locks at the
-    /// others, so this gives up after the request timeout.
-    fn check_majority(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async move {
-            let limit = self.grown_timeout().unwrap_or(self.options.request_limit);
-            let checking = async {
-                let _turn = self.watch.catching_up.take(limit).await;
-                if self.watch.is_current() {
-                    return;
-                }
-                let masters = self.known_masters();
-                let mut checks: FuturesUnordered<_> =
-                    masters.iter().map(|master| self.check(master, Question::Probe)).collect();
-                let mut missing = masters.len() / 2 + 1;
-                while missing > 0
-                    && let Some(has_answered) = checks.next().await
-                {
-                    missing -= usize::from(has_answered);
-                }
-                self.watch.note_current();
-            };
-            if timeout(limit, checking).await.is_err() {
-                self.watch.note_current();
-            }
-        })
+    fn expects_new_master(&self) -> bool {
+        let expected = self.watch.times().new_master.clone();
+        expected.is_some_and(|(node, until)| Moment::now() < until && !self.topology().has_master(&node))
     }
 
-    /// Asks one master. If it names another set of masters, they all vote. Returns whether it has given a usable answer.
-    async fn check(&self, master: &Address, question: Question) -> bool {
+    /// Asks one master. If it names another set of masters, they all vote.
+    async fn check(&self, master: &Address, question: Question) {
         let (ours, limit) = (self.known_masters(), self.options.login_timeout());
         if !ours.contains(master) {
-            return false;
+            return;
         }
         if question == Question::Probe && !self.may_confirm(master) {
-            let Ok(is_confirmed) = self.watch.probes.are_confirmed_by(self, master, limit).await else { return false };
+            let Ok(is_confirmed) = self.watch.probes.are_confirmed_by(self, master, limit).await else { return };
             if is_confirmed {
                 self.note_answering(master);
-                self.close_former();
-                return true;
+                return self.close_former();
             }
         }
-        let Ok(slots) = self.ask_for_slots(master, limit).await else { return false };
+        let Ok(slots) = self.ask_for_slots(master, limit).await else { return };
         let theirs = masters_in(&slots);
-        if theirs.is_empty() {
-            return false;
+        if theirs == ours {
+            // The slot of a probe's key may have migrated.
+            self.watch.probes.choose(&slots);
+            self.close_former();
+            self.confirm(master, &slots);
+        } else if !theirs.is_empty() {
+            self.vote(&ours, &theirs, limit).await;
         }
-        if theirs != ours {
-            return self.vote(&ours, &theirs, limit).await;
-        }
-        // The slot of a probe's key may have migrated.
-        self.watch.probes.choose(&slots);
-        self.close_former();
-        self.confirm(master, &slots);
-        true
     }
 
-    /// Switches to the masters `theirs` if a majority names them, and returns whether it does. A node that fails has no
-    /// vote.
-    async fn vote(&self, ours: &HashSet<Address>, theirs: &HashSet<Address>, limit: Duration) -> bool {
+    /// Switches to the masters `theirs` if a majority names them. A node that fails has no vote.
+    async fn vote(&self, ours: &HashSet<Address>, theirs: &HashSet<Address>, limit: Duration) {
         let mut answers: FuturesUnordered<_> = ours.union(theirs).map(|node| self.ask_for_slots(node, limit)).collect();
         let mut missing = answers.len() / 2 + 1;
         // Votes arrive at about the same time, so the wait is shorter after the first agreeing one. Without a majority,
@@ -212,10 +182,9 @@ impl Cluster {
                 if self.known_masters() == *ours {
                     self.set_slots(&slots);
                 }
-                return true;
+                return;
             }
         }
-        false
     }
 
     /// Whether `master` is slow and not suspected, while other masters are.
