@@ -16,9 +16,10 @@ use lock_core::Moment;
 use lock_core::backend::timeout;
 use tokio::time::{Instant, sleep_until};
 
+use super::Cluster;
 use super::probes::Probes;
 use super::slots::{Slots, masters_in};
-use super::{Cluster, Topology};
+use super::topology::Topology;
 use crate::wire::address::Address;
 
 /// Two masters are asked within a second, because one of them may be the old one.
