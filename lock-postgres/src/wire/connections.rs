@@ -241,6 +241,13 @@ impl Connections {
             Err(if self.has_pooler { Failure::PoolerTimeout(waited) } else { Failure::Timeout(waited) })
         });
         match &answer {
+            // Behind a pooler, no prepared statement is bound to a function. And closing the connection right after an
+            // error could make the pooler end its session, because the server has not finished its reply.
+            Err(failure @ Failure::Request(_))
+                if self.has_pooler && failure.sqlstate().as_deref() == Some(NO_FUNCTION) =>
+            {
+                checkout.keep();
+            }
             Err(failure) if !failure.keeps_connection() => pool.suspect_idle(),
             // Close the connection, because the script may have stopped between BEGIN and COMMIT.
             Err(failure) if sql.is_script() && failure.sqlstate().as_deref() == Some(CANCELLED) => {}

@@ -5,10 +5,11 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use lock_core::backend::Backend as _;
-use lock_core::{ErrorKind, Lease as Term, Locks};
+use lock_core::{ErrorKind, Lease as Term, Locks, Release};
 use lock_postgres::{FenceTransaction, Lease, LeaseOptions};
 use lock_testkit::PostgresServer;
-use lock_testkit::support::{acquire, eventually, renewed_claim as claim, soon};
+use lock_testkit::fault::Proxy;
+use lock_testkit::support::{TEST_LIMIT, acquire, eventually, renewed_claim as claim, soon};
 use lock_testkit::tier::quick_or_full;
 use sqlx::{Connection as _, Executor as _};
 
@@ -76,6 +77,20 @@ async fn a_named_schema_is_found_after_another_client_has_changed_the_search_pat
     let held = acquire(&named, &claim("a", Duration::from_secs(30))).await;
     named.release(&held).await.unwrap();
     assert_eq!(unnamed.release(&held).await.unwrap_err().kind(), ErrorKind::Rejected);
+}
+
+/// The pooler would end its session too, if the connection closed before the server has finished its reply.
+#[tokio::test]
+async fn a_missing_function_costs_no_connection() {
+    let fixture = Fixture::start().await;
+    let pooler = fixture.pooler().start().unwrap();
+    let proxy = Proxy::start_opaque(pooler.addr()).unwrap();
+    let lease = Lease::connect_with(&pooler.url_at(proxy.addr()), pooled()).await.unwrap();
+    let connections = proxy.connections();
+    fixture.server.query("DROP FUNCTION hasp_acquire_v2, hasp_release_v2").unwrap();
+    let held = acquire(&lease, &claim("a", TEST_LIMIT)).await;
+    assert_eq!(lease.release(&held).await.unwrap(), Release::Released);
+    assert_eq!(proxy.connections(), connections);
 }
 
 #[tokio::test]
