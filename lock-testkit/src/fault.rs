@@ -361,6 +361,12 @@ impl Proxy {
         self.shared.set_connect_delay(delay);
     }
 
+    /// Lets each new connection wait up to `max_wait` for the server to listen, instead of closing it at once. The
+    /// proxy has accepted the connection by then, so a client that tries again only after a refusal would give up.
+    pub(crate) fn set_server_wait(&self, max_wait: Duration) {
+        self.shared.set_server_wait(max_wait);
+    }
+
     /// Sends the bytes in this direction as small TCP segments, each with a pause after it. `None` ends this.
     pub fn set_segments(&self, direction: Direction, segments: Option<Segments>) {
         self.shared.set_flow(direction, |flow| flow.segments = segments);

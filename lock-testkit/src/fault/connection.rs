@@ -27,6 +27,9 @@ const MAX_QUEUED: usize = 4_096;
 /// The minimum free space in the buffer for each read. So a read that returns fewer bytes has emptied the socket.
 pub(super) const READ_SIZE: usize = 4_096;
 
+/// The pause after a server has refused a connection that waits for it.
+const CONNECT_INTERVAL: Duration = Duration::from_millis(10);
+
 /// The state that all connections of a proxy share.
 #[derive(Debug)]
 pub(super) struct Shared {
@@ -41,6 +44,8 @@ pub(super) struct Shared {
     flows: Mutex<[Flow; 2]>,
     /// How long a new connection is silent.
     connect_delay: Mutex<Duration>,
+    /// How long a new connection waits for a server that does not listen.
+    server_wait: Mutex<Duration>,
     tap: Mutex<Tap>,
 }
 
@@ -54,6 +59,7 @@ impl Shared {
             rules: Mutex::default(),
             flows: Mutex::default(),
             connect_delay: Mutex::default(),
+            server_wait: Mutex::default(),
             tap: Mutex::default(),
         }
     }
@@ -100,6 +106,10 @@ impl Shared {
         *lock(&self.connect_delay) = delay;
     }
 
+    pub(super) fn set_server_wait(&self, max_wait: Duration) {
+        *lock(&self.server_wait) = max_wait;
+    }
+
     pub(super) fn tap(&self) -> MutexGuard<'_, Tap> {
         lock(&self.tap)
     }
@@ -112,6 +122,19 @@ impl Shared {
     async fn opened(&self) {
         let mut open = self.open.subscribe();
         open.wait_for(|open| *open).await.expect("`self` owns a sender");
+    }
+
+    async fn connect(&self) -> io::Result<TcpStream> {
+        let deadline = Moment::now().saturating_add(*lock(&self.server_wait));
+        loop {
+            self.opened().await;
+            match TcpStream::connect(self.server()).await {
+                Err(error) if error.kind() == io::ErrorKind::ConnectionRefused && !deadline.remaining().is_zero() => {
+                    tokio::time::sleep(CONNECT_INTERVAL).await;
+                }
+                connected => return connected,
+            }
+        }
     }
 
     /// The armed fault that applies to this request or push.
@@ -128,9 +151,8 @@ pub(super) async fn serve(shared: Arc<Shared>, mut client: TcpStream) {
     if !delay.is_zero() {
         tokio::time::sleep(delay).await;
     }
-    shared.opened().await;
-    // If the server is down, the client sees a connection that closes at once.
-    let Ok(mut server) = TcpStream::connect(shared.server()).await else { return };
+    // If the server is down, the client sees a connection that closes without a reply.
+    let Ok(mut server) = shared.connect().await else { return };
     for stream in [&client, &server] {
         // It fails only if the connection has ended, which the reader notices.
         drop(stream.set_nodelay(true));

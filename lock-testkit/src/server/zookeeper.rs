@@ -17,8 +17,12 @@ use crate::server::act;
 /// How long an ensemble may take until every member serves clients.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// How long a link waits for a member to open its peer port. A follower of a dead member loses this much time.
+const PEER_PORT_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// A private `ZooKeeper` ensemble on 127.0.0.1 with one or more members, reserved ports and a temporary directory.
-/// Dropping it kills the servers and removes the directory. The same happens when this process is killed.
+/// Dropping it kills the servers and removes the directory. The same happens when this process is killed. If a
+/// panic drops it, it prints the members' logs.
 ///
 /// The servers answer every four-letter command. They do not wait until data is on disk. So a power failure could lose
 /// data, but killing a server loses nothing. The data survives a [`restart`](ZooKeeperEnsemble::restart), unless it is
@@ -252,6 +256,17 @@ impl ZooKeeperEnsemble {
     }
 }
 
+impl Drop for ZooKeeperEnsemble {
+    fn drop(&mut self) {
+        if thread::panicking() {
+            for member in 0..self.size() {
+                let log = self.log(member).unwrap_or_else(|error| format!("cannot be read: {error}"));
+                eprintln!("the log of ZooKeeper member {member} at {}:\n{log}", self.addr(member));
+            }
+        }
+    }
+}
+
 impl fmt::Debug for ZooKeeperEnsemble {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ZooKeeperEnsemble").field("hosts", &self.hosts()).finish_non_exhaustive()
@@ -377,7 +392,16 @@ impl Link {
         let members = 0..ports.len();
         let pairs = members.clone().flat_map(|from| members.clone().map(move |to| (from, to)));
         let others = pairs.filter(|(from, to)| from != to);
-        others.map(|(from, to)| Ok(Self { from, to, proxy: Proxy::start_opaque(ports[to].peers_addr())? })).collect()
+        others.map(|(from, to)| Self::start(from, to, ports[to].peers_addr())).collect()
+    }
+
+    fn start(from: usize, to: usize, peers_addr: SocketAddr) -> io::Result<Self> {
+        let proxy = Proxy::start_opaque(peers_addr)?;
+        // A leader opens its peer port only after the election, so its follower may come first. The follower tries
+        // again after a refusal, but starts a new election if an accepted connection closes. The leader ignores that
+        // election, and waits `initLimit` for a majority.
+        proxy.set_server_wait(PEER_PORT_TIMEOUT);
+        Ok(Self { from, to, proxy })
     }
 }
 
@@ -392,4 +416,40 @@ fn quorum(member: usize, ports: &[Ports], links: &[Link]) -> String {
         format!("server.{}={peers}:{}\n", to + 1, ports.election())
     };
     ports.iter().enumerate().map(line).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read as _, Write as _};
+    use std::net::{TcpListener, TcpStream};
+
+    use super::*;
+    use crate::support::{TEST_LIMIT, block_until};
+
+    #[test]
+    fn a_link_keeps_the_connection_of_a_follower_until_its_leader_listens() {
+        let ports = Ports::free(false).unwrap();
+        let link = Link::start(0, 1, ports.peers_addr()).unwrap();
+        link.proxy.set_server_wait(TEST_LIMIT);
+        let mut follower = TcpStream::connect(link.proxy.addr()).unwrap();
+        follower.write_all(b"a").unwrap();
+        block_until("the link has accepted the connection", || link.proxy.connections() == 1);
+        follower.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
+        assert_eq!(follower.read(&mut [0]).unwrap_err().kind(), io::ErrorKind::WouldBlock);
+
+        let (mut leader, _) = TcpListener::bind(ports.peers_addr()).unwrap().accept().unwrap();
+        let mut received = [0];
+        leader.read_exact(&mut received).unwrap();
+        assert_eq!(&received, b"a");
+    }
+
+    #[test]
+    fn a_link_closes_the_connection_if_nobody_listens_in_time() {
+        let ports = Ports::free(false).unwrap();
+        let link = Link::start(0, 1, ports.peers_addr()).unwrap();
+        link.proxy.set_server_wait(Duration::from_millis(50));
+        let mut follower = TcpStream::connect(link.proxy.addr()).unwrap();
+        follower.set_read_timeout(Some(TEST_LIMIT)).unwrap();
+        assert_eq!(follower.read(&mut [0]).unwrap(), 0);
+    }
 }

@@ -180,6 +180,9 @@ fn run(program: &Program, directory: &Path) -> io::Result<Process> {
         "-XX:+UnlockDiagnosticVMOptions",
         "-XX:-BytecodeVerificationRemote",
         "-Dzookeeper.forceSync=no",
+        // Without times, the logs of several members cannot be compared.
+        "-Dorg.slf4j.simpleLogger.showDateTime=true",
+        "-Dorg.slf4j.simpleLogger.dateTimeFormat=HH:mm:ss.SSS",
         "-cp",
     ];
     let main = "org.apache.zookeeper.server.quorum.QuorumPeerMain";
