@@ -112,12 +112,6 @@ impl<C, A> fmt::Debug for Batches<C, A> {
 }
 
 impl<C: Default + Send, A: Clone + Send + Sync + 'static> Running<'_, C, A> {
-    /// Whether no other call was running when this one began.
-    #[must_use]
-    pub const fn is_alone(&self) -> bool {
-        self.is_alone
-    }
-
     /// Sends the call together with the others that are ready now. Returns `None` if it was not sent.
     ///
     /// `add` copies the call into a batch, and `bytes` is its size. `send` makes the request for two or more calls, and

@@ -17,13 +17,17 @@ async fn pooled(fixture: &Fixture, options: ConnectionOptions) -> (Token, Pool) 
     let pool = pool(&fixture.proxy_url());
     drop(join_all((0..4).map(|_| pool.get())).await);
     let connection = Connection::from_pool(pool.clone(), options).await.unwrap();
-    let token = Token::from_connection(connection, TokenOptions::new()).await.unwrap();
-    until_all_are_back(&pool).await;
-    (token, pool)
+    (Token::from_connection(connection, TokenOptions::new()).await.unwrap(), pool)
 }
 
-async fn until_all_are_back(pool: &Pool) {
-    eventually("all connections are back in the pool", async || pool.status().available == 4).await;
+/// Runs `work`, and holds the replies to the first `count` tests. So no request finds a connection that it can join.
+async fn with_tests_at_once<T>(fixture: &Fixture, count: u64, work: impl Future<Output = T>) -> T {
+    let tests = fixture.proxy.when(Request::command("PING")).every_time().hold_reply();
+    let release = async {
+        eventually("the connections are being tested", async || tests.times_seen() >= count).await;
+        tests.release();
+    };
+    tokio::join!(soon(work), release).0
 }
 
 /// Until the result is dropped, only `advance` moves the clock. A paused clock does not jump beside a blocking task.
@@ -34,25 +38,40 @@ fn hold_the_clock() -> mpsc::Sender<()> {
     holding
 }
 
-/// Tries eight locks: the first one alone, and the others in a pipeline. Returns how many connections were tested.
-async fn tests_for_eight(fixture: &Fixture, token: &Token) -> u64 {
-    let before = fixture.proxy.count("PING");
-    assert!(try_all(token, &claims(8)).await.iter().all(Result::is_ok));
-    fixture.proxy.count("PING") - before
+/// Tries one lock, and runs `between` before the reply arrives. Then tries a second one, and returns how many
+/// connections were tested for that.
+async fn tests_for_a_second_lock(fixture: &Fixture, token: &Token, between: impl Future) -> u64 {
+    let claims = claims(2);
+    let reply = fixture.proxy.when(Request::any().with_argument("hasp:n0")).hold_reply();
+    let second = async {
+        reply.seen().await;
+        let _kept = between.await;
+        let before = fixture.proxy.count("PING");
+        let (answer, ()) = tokio::join!(token.try_acquire(&claims[1]), async {
+            while fixture.server.command::<u64>(&["EXISTS", "hasp:n1"]).unwrap() == 0 {
+                tokio::task::yield_now().await;
+            }
+            reply.release();
+        });
+        answer.unwrap().unwrap();
+        fixture.proxy.count("PING") - before
+    };
+    let (first, tests) = tokio::join!(token.try_acquire(&claims[0]), second);
+    first.unwrap().unwrap();
+    tests
 }
 
 #[tokio::test]
 async fn up_to_64_locks_share_a_connection_unless_batches_are_off() {
     let fixture = Fixture::new();
     for (has_batches, expected) in [(true, 3), (false, 129)] {
-        let ((token, pool), claims, stop) =
+        let ((token, _pool), claims, stop) =
             (pooled(&fixture, long_limit().with_batches(has_batches)).await, claims(129), Stop::new());
         let (pings, scripts) = (fixture.proxy.count("PING"), fixture.proxy.count("EVALSHA"));
-        let grants =
-            soon(join_all(claims.iter().map(async |claim| token.acquire(claim, &stop).await.unwrap().unwrap()))).await;
+        let grants = join_all(claims.iter().map(async |claim| token.acquire(claim, &stop).await.unwrap().unwrap()));
+        let grants = with_tests_at_once(&fixture, 3, grants).await;
         assert_eq!((fixture.proxy.count("PING") - pings, fixture.proxy.count("EVALSHA") - scripts), (expected, 129));
-        until_all_are_back(&pool).await;
-        let released = soon(join_all(grants.iter().map(|grant| token.release(grant)))).await;
+        let released = with_tests_at_once(&fixture, 3, join_all(grants.iter().map(|grant| token.release(grant)))).await;
         assert!(released.iter().all(|answer| matches!(answer, Ok(Release::Released))), "{released:?}");
         assert_eq!(fixture.proxy.count("PING") - pings, 2 * expected);
     }
@@ -82,39 +101,39 @@ async fn a_pipeline_whose_reply_is_lost_has_an_unknown_effect_for_each_lock() {
 }
 
 #[tokio::test]
-async fn a_connection_that_has_just_answered_serves_the_next_requests_untested_and_then_goes_back() {
+async fn a_request_joins_a_connection_in_use_which_is_back_when_both_have_ended() {
     let fixture = Fixture::new();
     let (token, pool) = pooled(&fixture, long_limit()).await;
     let _clock = hold_the_clock();
-    assert_eq!(tests_for_eight(&fixture, &token).await, 2);
-    assert_eq!(tests_for_eight(&fixture, &token).await, 0);
-    assert_eq!(pool.status().available, 3);
-    tokio::time::resume();
-    until_all_are_back(&pool).await;
-}
-
-#[tokio::test]
-async fn no_connection_is_kept_for_a_single_task_or_if_the_program_could_have_to_wait() {
-    let fixture = Fixture::new();
-    let (token, pool) = pooled(&fixture, long_limit()).await;
-    let _clock = hold_the_clock();
-    acquire_all(&token, &claims(1)).await;
+    assert_eq!(tests_for_a_second_lock(&fixture, &token, async {}).await, 0);
     assert_eq!(pool.status().available, 4);
-    let _of_the_program = join_all((0..3).map(|_| pool.get())).await;
-    tests_for_eight(&fixture, &token).await;
-    assert_eq!(pool.status().available, 1);
 }
 
 #[tokio::test]
-async fn a_busy_connection_goes_back_to_the_pool_for_its_next_test() {
+async fn no_request_joins_a_connection_long_after_its_test() {
     let fixture = Fixture::new();
     let (token, _pool) = pooled(&fixture, long_limit()).await;
     let _clock = hold_the_clock();
-    let reply = fixture.proxy.when(Request::any().with_argument("hasp:n2")).hold_reply();
-    tokio::join!(tests_for_eight(&fixture, &token), async {
+    assert_eq!(tests_for_a_second_lock(&fixture, &token, tokio::time::advance(millis(200))).await, 1);
+}
+
+#[tokio::test]
+async fn while_the_pool_is_exhausted_a_request_queues_like_the_program() {
+    let fixture = Fixture::new();
+    let (token, pool) = pooled(&fixture, long_limit()).await;
+    let (_clock, claims) = (hold_the_clock(), claims(2));
+    let _of_the_program = join_all((0..3).map(|_| pool.get())).await;
+    let reply = fixture.proxy.when(Request::any().with_argument("hasp:n0")).hold_reply();
+    let second = async {
         reply.seen().await;
-        tokio::time::advance(millis(200)).await;
-        reply.release();
-    });
-    assert_eq!(tests_for_eight(&fixture, &token).await, 2);
+        tokio::join!(token.try_acquire(&claims[1]), async {
+            while pool.status().waiting == 0 && !fixture.server.command::<bool>(&["EXISTS", "hasp:n1"]).unwrap() {
+                tokio::task::yield_now().await;
+            }
+            assert_eq!(pool.status().waiting, 1);
+            reply.release();
+        })
+    };
+    let (first, (second, ())) = tokio::join!(token.try_acquire(&claims[0]), second);
+    assert!(first.unwrap().is_some() && second.unwrap().is_some());
 }

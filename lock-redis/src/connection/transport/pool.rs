@@ -2,9 +2,9 @@
 //!
 //! Taking a connection costs a round trip, because the pool tests it. So commands that are ready together, or that wait
 //! for a connection, share one as a pipeline. Each stays a command of its own, which a proxy can send to its shard.
-//! While several commands are running, a connection that has just answered also serves [the next pipelines](offer).
+//! While that is running, [further pipelines can join its connection](sharing).
 
-mod offer;
+mod sharing;
 
 use std::fmt;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use redis::{Arg, Cmd, Pipeline, RedisError, RedisResult, Value};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-use self::offer::{Offer, Tested};
+use self::sharing::{Sharing, Tested};
 use crate::connection::options::ConnectionOptions;
 use crate::connection::transport::attempts::Attempts;
 use crate::connection::transport::multiplexed::RECONNECT_AFTER;
@@ -37,10 +37,10 @@ pub(crate) struct NamedPool {
     has_pipelines: bool,
     /// Limits how many waiters try at once: as many as fit into their pipelines.
     waiters: Arc<Semaphore>,
-    /// The pipelines of waiters use all connections but one, which stays free for renewals and releases.
+    /// The pipelines of waiters use all connections but one, which stays free for renewals and releases. Those
+    /// must not queue behind waiters either, so only they share connections.
     of_waiters: Arc<Pipelines>,
     of_others: Arc<Pipelines>,
-    offer: Arc<Offer>,
     /// Logins that continue after their request has timed out.
     slow_logins: Arc<Attempts>,
     refusals: Arc<Refusals>,
@@ -52,19 +52,13 @@ struct Pipelines {
     /// A permit for each connection that these pipelines may use. Commands wait here and not at the pool, because the
     /// pool closes a connection if its caller gives up while the connection is being tested.
     turns: Arc<Semaphore>,
+    sharing: Option<Sharing>,
 }
 
 impl Pipelines {
-    fn new(connections: usize) -> Arc<Self> {
-        Arc::new(Self { collected: Batches::default(), turns: Arc::new(Semaphore::new(connections)) })
+    fn new(connections: usize, sharing: Option<Sharing>) -> Arc<Self> {
+        Arc::new(Self { collected: Batches::default(), turns: Arc::new(Semaphore::new(connections)), sharing })
     }
-}
-
-/// Whether other commands are running, so that the next request is likely to follow at once.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Load {
-    Alone,
-    Busy,
 }
 
 /// A connection that has been taken out of the pool.
@@ -79,13 +73,12 @@ impl NamedPool {
         let size = pool.status().max_size.clamp(1, Semaphore::MAX_PERMITS / CALLS);
         let all_but_one = (size - 1).max(1);
         Self {
-            offer: Offer::of(pool.clone()),
             pool,
             server,
             has_pipelines: options.batches,
             waiters: Arc::new(Semaphore::new(all_but_one * CALLS)),
-            of_waiters: Pipelines::new(all_but_one),
-            of_others: Pipelines::new(size),
+            of_waiters: Pipelines::new(all_but_one, None),
+            of_others: Pipelines::new(size, Some(Sharing::default())),
             slow_logins: Arc::new(Attempts::new(options)),
             refusals: Arc::default(),
             limit: RequestLimit::new(options.request_limit, options.has_default_request_limit()),
@@ -137,7 +130,7 @@ impl NamedPool {
     pub(crate) async fn send(&self, request: Request<'_>, limit: Duration) -> Result<Value, Failure> {
         match request {
             Request::One(command) if self.has_pipelines => self.send_with_others(command, limit).await,
-            Request::One(_) | Request::Many(_) => self.send_within(request, limit, limit, Load::Alone).await,
+            Request::One(_) | Request::Many(_) => self.send_within(request, None, limit, limit).await,
         }
     }
 
@@ -153,11 +146,11 @@ impl NamedPool {
         let add = |pipeline: &mut Pipeline| {
             pipeline.add_command(command.clone());
         };
-        match running.in_turn(bytes, add, turn, |pipeline, turn| self.clone().send_each(pipeline, turn, limit)).await? {
+        let send = |pipeline, turn| self.clone().send_each(Arc::clone(pipelines), pipeline, turn, limit);
+        match running.in_turn(bytes, add, turn, send).await? {
             Outcome::Answered(answer) => answer,
             Outcome::Alone(_turn) => {
-                let load = if running.is_alone() { Load::Alone } else { Load::Busy };
-                self.send_within(Request::One(command), end.remaining(), limit, load).await
+                self.send_within(Request::One(command), pipelines.sharing.as_ref(), end.remaining(), limit).await
             }
         }
     }
@@ -166,12 +159,14 @@ impl NamedPool {
     /// added just now.
     async fn send_each(
         self,
+        pipelines: Arc<Pipelines>,
         mut pipeline: Pipeline,
         _turn: OwnedSemaphorePermit,
         limit: Duration,
     ) -> Vec<Result<Value, Failure>> {
         let count = pipeline.len();
-        let answers = self.send_within(Request::Many(pipeline.ignore_errors()), limit, limit, Load::Busy).await;
+        let request = Request::Many(pipeline.ignore_errors());
+        let answers = self.send_within(request, pipelines.sharing.as_ref(), limit, limit).await;
         let own = |answer: RedisResult<Value>| {
             answer.and_then(Value::extract_error).map_err(|error| Failure::from(error).at(&self.server))
         };
@@ -185,26 +180,25 @@ impl NamedPool {
     async fn send_within(
         &self,
         request: Request<'_>,
+        sharing: Option<&Sharing>,
         left: Duration,
         limit: Duration,
-        load: Load,
     ) -> Result<Value, Failure> {
-        let tested = match self.offer.accept() {
-            Some(tested) => tested,
-            None => Tested::now(self.take_within(left, limit).await?),
+        let tested = if let Some(joined) = sharing.and_then(|sharing| sharing.join(&self.pool)) {
+            joined
+        } else {
+            let tested = Tested::now(self.take_within(left, limit).await?);
+            sharing.inspect(|sharing| sharing.begin(&tested));
+            tested
         };
         // The clone is only another handle, and does not outlive `tested`.
         let answer = with_timeout(&self.limit, limit, request.on(&mut tested.connection.clone())).await;
-        match &answer {
-            Ok(_) if load == Load::Busy => self.offer.make(tested),
-            Ok(_) => drop(tested),
-            Err(failure) => {
-                self.offer.withdraw();
-                // A connection that does not answer does not go back to the pool. Its last request closes it.
-                if let (Cause::Timeout(waited), Some(tested)) = (&failure.cause, Arc::into_inner(tested)) {
-                    self.limit.await_late_reply(*waited, answers_ping(Connection::take(tested.connection)));
-                }
-            }
+        if let (Err(_), Some(sharing)) = (&answer, sharing) {
+            sharing.end();
+        }
+        // A connection that does not answer does not go back to the pool. Its last request closes it.
+        if let (Err(Failure { cause: Cause::Timeout(waited), .. }), Some(last)) = (&answer, Arc::into_inner(tested)) {
+            self.limit.await_late_reply(*waited, answers_ping(Connection::take(last.connection)));
         }
         self.check(answer)
     }
@@ -222,7 +216,6 @@ impl NamedPool {
     }
 
     pub(crate) fn close_old(&self) {
-        self.offer.withdraw();
         self.pool.retain(|_, metrics| metrics.age() <= RECONNECT_AFTER);
     }
 }
