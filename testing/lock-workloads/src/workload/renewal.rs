@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use lock_core::backend::{Renew, Renewal, async_trait};
-use lock_core::{ErrorKind, Lease, Locks, Options};
+use lock_core::{ErrorKind, Lease, LockGuard, Locks, Options};
 use lock_lab::failure::Failure;
 use lock_memory::Memory;
 use lock_stores::flawed::{Flaw, SharedBackend, with_flaw};
@@ -60,7 +60,6 @@ impl Holding {
     async fn measure(self) -> Result<Vec<Figures>, Failure> {
         /// How many leases are acquired at the same time.
         const PARALLEL: usize = 10;
-        const STUCK_AFTER: Duration = Duration::from_secs(60);
 
         let through = self.stores.proxied(self.subject.store(), &Memory::new())?;
         let names: Vec<_> =
@@ -72,10 +71,8 @@ impl Holding {
             Subject::Strategy(strategy) => {
                 let counted = with_flaw(strategy.backend(&through.endpoint).await?, renewals.clone());
                 let locks = Locks::with_options(counted, Options::new());
-                // With a timeout, because one late reply leaves a key of `SetnxExpire` that never expires.
-                let acquire =
-                    async |name| locks.lock(name)?.with_lease(Lease::renewed(ttl)).acquire_within(STUCK_AFTER).await;
-                let guards: Vec<_> = stream::iter(&names).map(acquire).buffer_unordered(PARALLEL).try_collect().await?;
+                let acquire = |name| hold_any(&locks, name, Lease::renewed(ttl));
+                let guards: Vec<_> = stream::iter(names).map(acquire).buffer_unordered(PARALLEL).try_collect().await?;
                 let lost = || guards.iter().filter(|guard| !guard.is_held()).count();
                 let figures = self.count(&through, &renewals, async || Ok(()), lost).await?;
                 drop(guards);
@@ -137,6 +134,21 @@ impl Holding {
         }
         Ok(rounds)
     }
+}
+
+/// Acquires the lock `name`, or another in its place, because one late reply leaves a key of `SetnxExpire` that never
+/// expires. Only the last attempt waits, and reports its error.
+async fn hold_any(locks: &Locks, mut name: String, lease: Lease) -> lock_core::Result<LockGuard> {
+    const SPARE_NAMES: usize = 3;
+    const STUCK_AFTER: Duration = Duration::from_secs(60);
+
+    for _ in 0..SPARE_NAMES {
+        if let Ok(Some(guard)) = locks.lock(&name)?.with_lease(lease).try_acquire().await {
+            return Ok(guard);
+        }
+        name.push_str("-spare");
+    }
+    locks.lock(&name)?.with_lease(lease).acquire_within(STUCK_AFTER).await
 }
 
 /// Counts the renewals that a store has confirmed. Clones share the count.
