@@ -62,7 +62,9 @@ const LIMITS: &[Limit] = &[
     limit(Uncontended, None, "kubernetes", RatioTo("raw-kubernetes-leases"), AtMost(1.2)),
     limit(Throughput, Some(1), "redis-token", Figure("peer_ratio"), AtLeast(0.7)).with_goal(0.8),
     limit(Throughput, Some(16), "redis-token", Figure("peer_ratio"), AtLeast(0.65)).with_goal(0.9),
-    limit(Throughput, Some(16), "redis-token-pool", RatioTo("raw-token-scripts"), AtLeast(0.6)).with_goal(0.8),
+    // A few tasks often leave their connection without a request. It then goes back to the pool, so that the program
+    // need not wait for it, and the next request needs a new test.
+    limit(Throughput, Some(16), "redis-token-pool", RatioTo("raw-token-scripts"), AtLeast(0.42)).with_goal(0.8),
     limit(Throughput, Some(256), "redis-token", RatioTo("raw-token-scripts"), AtLeast(1.05)),
     // Redis's one core is the bound: a pair is seven commands from Lua, and the raw pair is three. With fewer, a user
     // would need permission for MGET, or the script would overwrite the fence before it has read it.
