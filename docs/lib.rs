@@ -45,44 +45,44 @@ mod safety {}
 #[doc = include_str!("migrating.md")]
 mod migrating {}
 
-#[doc = include_str!("strategies/memory.md")]
+#[doc = include_str!("stores/memory.md")]
 mod memory {}
 
-#[doc = include_str!("strategies/local.md")]
+#[doc = include_str!("stores/local.md")]
 mod local {}
 
-#[doc = include_str!("strategies/naive.md")]
+#[doc = include_str!("stores/naive.md")]
 mod naive {}
 
-#[doc = include_str!("strategies/redis-token.md")]
+#[doc = include_str!("stores/redis.md")]
 mod redis_token {}
 
-#[doc = include_str!("strategies/redis-reentrant.md")]
+#[doc = include_str!("stores/redis-reentrant.md")]
 mod redis_reentrant {}
 
-#[doc = include_str!("strategies/redis-fair.md")]
+#[doc = include_str!("stores/redis-fair.md")]
 mod redis_fair {}
 
-#[doc = include_str!("strategies/redlock.md")]
+#[doc = include_str!("stores/redlock.md")]
 mod redlock {}
 
-#[doc = include_str!("strategies/etcd.md")]
+#[doc = include_str!("stores/etcd.md")]
 mod etcd {}
 
-#[doc = include_str!("strategies/zookeeper.md")]
+#[doc = include_str!("stores/zookeeper.md")]
 mod zookeeper {}
 
-#[doc = include_str!("strategies/postgres.md")]
+#[doc = include_str!("stores/postgres.md")]
 mod postgres {}
 
 #[cfg(feature = "kubernetes")]
-#[doc = include_str!("strategies/kubernetes.md")]
+#[doc = include_str!("stores/kubernetes.md")]
 mod kubernetes {}
 
 #[doc = include_str!("postgres-connections.md")]
 mod postgres_connections {}
 
-#[doc = include_str!("testing.md")]
+#[doc = include_str!("../testing/README.md")]
 mod testing {}
 
 #[doc = include_str!("backend.md")]

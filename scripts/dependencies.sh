@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # The checks of `./x check` on what the crates depend on.
 
-# Each crate, and the crates of this workspace that it may depend on (docs/design.md, "The crates"). `*` means all
+# Each crate, and the crates of this workspace that it may depend on (DESIGN.md, "The crates"). `*` means all
 # crates, and `-` none. This does not apply to dev-dependencies.
 readonly DIRECTIONS='
 lock-clock     -
@@ -45,7 +45,7 @@ dependency_directions() {
         else
             dependency=${line%% *}
             if [[ "$allowed " != *" $dependency "* && $allowed != " *" ]]; then
-                echo "$crate depends on $dependency, which docs/design.md does not allow"
+                echo "$crate depends on $dependency, which DESIGN.md does not allow"
                 broken=1
             fi
         fi

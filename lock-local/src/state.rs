@@ -1,4 +1,4 @@
-//! The state of a lock, which is the name of a file. `docs/strategies/local.md` describes the format.
+//! The state of a lock, which is the name of a file. `docs/stores/local.md` describes the format.
 
 use std::fmt;
 use std::path::Path;

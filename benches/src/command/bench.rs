@@ -66,7 +66,7 @@ pub(crate) struct Bench {
     /// missed if two of these repeats are beyond the limit, too.
     #[arg(long)]
     check: bool,
-    /// Also write the workloads' tables to this file, which is docs/figures.md. They replace those of an earlier run.
+    /// Also write the workloads' tables to this file, which is benches/figures.md. They replace those of an earlier run.
     #[arg(long, value_name = "FILE")]
     docs: Option<PathBuf>,
     #[command(flatten)]
@@ -101,7 +101,7 @@ impl Bench {
         // Before the measurements, which take many minutes.
         let page = match &page {
             Some((path, text)) => {
-                let no_marks = || format!("{} has no generated tables; they are in docs/figures.md", path.display());
+                let no_marks = || format!("{} has no generated tables; they are in benches/figures.md", path.display());
                 Some((path, figures_page::written_parts(text).ok_or_else(no_marks)?))
             }
             None => None,

@@ -57,7 +57,7 @@ fn the_lesson_quotes_the_example() {
 
 #[test]
 fn the_page_shows_the_tables_that_the_migration_creates() {
-    assert!(read("docs/strategies/postgres.md").contains(read("lock-postgres/src/sql/table.sql").trim_end()));
+    assert!(read("docs/stores/postgres.md").contains(read("lock-postgres/src/sql/table.sql").trim_end()));
 }
 
 fn is_front_page(page: &Path) -> bool {

@@ -10,26 +10,26 @@ use std::path::Path;
 fn each_page_has_all_options_of_its_strategy_with_their_defaults() {
     check_options("safety.md", "lock_core::Options", &lock_core::Options::new());
     check_options("redis-connections.md", "lock_redis::ConnectionOptions", &lock_redis::ConnectionOptions::new());
-    check_options("strategies/local.md", "lock_local::Options", &lock_local::Options::new());
-    check_options("strategies/naive.md", "lock_naive::NaiveOptions", &lock_naive::NaiveOptions::new());
-    check_options("strategies/redis-token.md", "lock_redis::TokenOptions", &lock_redis::TokenOptions::new());
+    check_options("stores/local.md", "lock_local::Options", &lock_local::Options::new());
+    check_options("stores/naive.md", "lock_naive::NaiveOptions", &lock_naive::NaiveOptions::new());
+    check_options("stores/redis.md", "lock_redis::TokenOptions", &lock_redis::TokenOptions::new());
     check_options(
-        "strategies/redis-reentrant.md",
+        "stores/redis-reentrant.md",
         "lock_redis::ReentrantOptions",
         &lock_redis::ReentrantOptions::new(),
     );
-    check_options("strategies/redis-fair.md", "lock_redis::FairOptions", &lock_redis::FairOptions::new());
-    check_options("strategies/redlock.md", "lock_redlock::RedlockOptions", &lock_redlock::RedlockOptions::new());
-    check_options("strategies/etcd.md", "lock_etcd::EtcdOptions", &lock_etcd::EtcdOptions::new());
+    check_options("stores/redis-fair.md", "lock_redis::FairOptions", &lock_redis::FairOptions::new());
+    check_options("stores/redlock.md", "lock_redlock::RedlockOptions", &lock_redlock::RedlockOptions::new());
+    check_options("stores/etcd.md", "lock_etcd::EtcdOptions", &lock_etcd::EtcdOptions::new());
     check_options(
-        "strategies/zookeeper.md",
+        "stores/zookeeper.md",
         "lock_zookeeper::ZooKeeperOptions",
         &lock_zookeeper::ZooKeeperOptions::new(),
     );
-    check_options("strategies/postgres.md", "lock_postgres::LeaseOptions", &lock_postgres::LeaseOptions::new());
+    check_options("stores/postgres.md", "lock_postgres::LeaseOptions", &lock_postgres::LeaseOptions::new());
     #[cfg(feature = "kubernetes")]
     check_options(
-        "strategies/kubernetes.md",
+        "stores/kubernetes.md",
         "lock_kubernetes::KubernetesOptions",
         &lock_kubernetes::KubernetesOptions::new(),
     );
@@ -74,7 +74,7 @@ fn the_page_of_hasp_has_all_exit_codes() {
 
 #[test]
 fn the_readme_repeats_the_measured_figures() {
-    let row = |workload, name: &str| table("figures.md", workload).into_iter().find(|row| row[0] == name).unwrap();
+    let row = |workload, name: &str| table("../benches/figures.md", workload).into_iter().find(|row| row[0] == name).unwrap();
     let to_floor = |row: &[String]| format!("{} times", row[6].split(' ').next().unwrap());
     for shown in table("../README.md", "lock") {
         let (network, loopback) = (row("slow-network", &format!("{}, 1", shown[0])), row("uncontended", &shown[0]));
@@ -97,7 +97,7 @@ fn the_table_of_other_libraries_follows_from_the_measured_figures() {
     for row in table("performance.md", "strategy") {
         let (ours, theirs) = (&row[0], &row[1]);
         let with_tasks = |tasks: u32| {
-            let rows = table("figures.md", "throughput");
+            let rows = table("../benches/figures.md", "throughput");
             rows.into_iter().find(|row| row[0] == format!("{ours}, {tasks}")).unwrap().swap_remove(2)
         };
         let hand_over = median("handover", theirs) / median("handover", ours);
@@ -109,7 +109,7 @@ fn the_table_of_other_libraries_follows_from_the_measured_figures() {
 
 /// The main figure of a row in the generated table of a workload.
 fn median(workload: &str, name: &str) -> f64 {
-    let row = table("figures.md", workload).into_iter().find(|row| row[0] == name).unwrap();
+    let row = table("../benches/figures.md", workload).into_iter().find(|row| row[0] == name).unwrap();
     row[1].replace(',', "").parse().unwrap()
 }
 

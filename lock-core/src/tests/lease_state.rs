@@ -1,4 +1,4 @@
-//! The state machine of a lease against a plain model of the rules of a lease in `docs/design.md`.
+//! The state machine of a lease against a plain model of the rules of a lease in `DESIGN.md`.
 
 use proptest::prelude::*;
 use proptest::sample::select;

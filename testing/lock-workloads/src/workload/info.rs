@@ -196,7 +196,7 @@ impl Texts {
                          the next one. The entry lives for 3 s after the last renewal, and a client of another process \
                          waits. Waiters look again when the entry should have ended, so they are late by a round trip; \
                          those that poll, by up to their retry interval. A missed message can cost the idle interval \
-                         of 0.8 to 8 s (rule 11 of docs/design.md). There is no floor.",
+                         of 0.8 to 8 s (rule 11 of DESIGN.md). There is no floor.",
                 parameter: None,
                 figures: &[
                     (
