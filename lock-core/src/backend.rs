@@ -80,8 +80,8 @@ pub use crate::lease::drift;
 pub use crate::mode::Predecessors;
 use crate::{Effect, Error, ErrorKind, FencingToken, LockKey, Mode, Release, Result};
 
-/// A way of keeping locks in a store. [`Locks`](crate::Locks) calls it. Users call only [`inspect`](Backend::inspect),
-/// [`list`](Backend::list) and [`force_release`](Backend::force_release), on [`Locks::backend`](crate::Locks::backend).
+/// A way of keeping locks in a store. [`Locks`](crate::Locks) calls it. Users rarely need it, because `Locks` has its own
+/// [`inspect`](crate::Locks::inspect), [`list`](crate::Locks::list) and [`force_release`](crate::Locks::force_release).
 ///
 /// **One call is one logical attempt.** The retry policy belongs to the driver, so a backend does not repeat a request
 /// that may have been applied. (It may send a request to another endpoint if the first endpoint certainly never
@@ -90,7 +90,8 @@ use crate::{Effect, Error, ErrorKind, FencingToken, LockKey, Mode, Release, Resu
 /// **Every call ends in bounded time.** The backend gives each request a timeout, with [`timeout()`]. Only
 /// [`acquire`](Backend::acquire) may take longer, and only while it waits for its turn, not while it waits for a reply.
 ///
-/// **The driver runs every call to its end.** It drops the future of a call only together with its runtime.
+/// **`Locks` runs every call to its end.** It drops the future of a call only together with its runtime. The exceptions
+/// are `inspect`, `list` and the forced releases, which a user can cancel.
 ///
 /// **Errors follow the rule of [`Effect`]:** `None` only if the request cannot have been applied.
 ///

@@ -88,30 +88,31 @@ impl Locks {
     ///
     /// # Errors
     ///
-    /// As for [`lock`](Locks::lock) and [`Backend::inspect`].
+    /// As for [`crate::Locks::inspect`].
     pub fn inspect(&self, name: impl AsRef<str>) -> Result<Inspection> {
         let (locks, key) = (self.background.locks().clone(), LockKey::new(name)?);
-        self.background.wait(async move { locks.backend().inspect(&key).await })
+        self.background.wait(async move { locks.inspect(key).await })
     }
 
     /// Returns the keys that are held now and begin with `prefix`.
     ///
     /// # Errors
     ///
-    /// As for [`Backend::list`].
+    /// As for [`crate::Locks::list`].
     pub fn list(&self, prefix: &str) -> Result<Vec<LockKey>> {
         let (locks, prefix) = (self.background.locks().clone(), prefix.to_owned());
-        self.background.wait(async move { locks.backend().list(&prefix).await })
+        self.background.wait(async move { locks.list(&prefix).await })
     }
 
-    /// Releases a lock, no matter which client holds it.
+    /// Releases a lock, no matter which client holds it. **This can give two holders**: see
+    /// [`crate::Locks::force_release`].
     ///
     /// # Errors
     ///
-    /// As for [`lock`](Locks::lock) and [`Backend::force_release`].
+    /// As for [`crate::Locks::force_release`].
     pub fn force_release(&self, name: impl AsRef<str>) -> Result<Release> {
         let (locks, key) = (self.background.locks().clone(), LockKey::new(name)?);
-        self.background.wait(async move { locks.backend().force_release(&key).await })
+        self.background.wait(async move { locks.force_release(key).await })
     }
 
     /// Ends every lease and every wait, also those of other threads. The lock of a [`run`](Lock::run) is released when

@@ -16,6 +16,7 @@
 //! | [`Lock::elect`] | leader election, with retries after a loss or an outage |
 //! | [`Lock::follow`] | who holds a lock, as a hint for a program that does not acquire it |
 //! | [`Lock::once`] | one run of a scheduled job, although every machine starts it |
+//! | [`Locks::inspect`], [`Locks::list`], [`Locks::force_release`] | what an operator needs: see locks, and end one |
 //! | [`Lazy`] | a backend that connects on first use |
 //! | [`backend`] | the trait and the contract for a store of your own |
 

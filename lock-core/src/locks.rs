@@ -3,9 +3,9 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::backend::Backend;
+use crate::backend::{Backend, Inspection};
 use crate::driver::{Driver, KeeperRef, Shutdown};
-use crate::{Lock, LockKey, LockSet, Mode, Options, Result};
+use crate::{Lock, LockKey, LockSet, Mode, Options, Release, Result};
 
 /// The locks in one store, and the entry point of this crate. Cheap to clone; all clones share one keeper, the
 /// background task that renews leases and sends releases.
@@ -128,8 +128,19 @@ impl Locks {
         LockSet::new(&self.handle, locks)
     }
 
-    /// Returns the backend, to inspect locks or to release them by force: [`Backend::inspect`], [`Backend::list`],
-    /// [`Backend::force_release`].
+    /// Reads the state of a lock, whichever client holds it. The state may change at once, so it is only a hint.
+    ///
+    /// This call, [`list`](Locks::list) and [`force_release`](Locks::force_release) make one attempt. They do not retry
+    /// during an outage. A [`shutdown`](Locks::shutdown) neither waits for them nor refuses them.
+    ///
+    /// # Errors
+    ///
+    /// `InvalidInput` if `name` is not a valid [`LockKey`], and `Unavailable` if the store cannot be reached. For other
+    /// errors see [`Backend::inspect`].
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it only reads.
     ///
     /// # Examples
     ///
@@ -137,14 +148,60 @@ impl Locks {
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> lock_core::Result<()> {
     /// # let locks = lock_core::Locks::new(lock_memory::Memory::new());
-    /// let lock = locks.lock("orders/42")?;
-    /// let _guard = lock.acquire().await?;
-    /// let found = locks.backend().inspect(lock.key()).await?;
+    /// let _guard = locks.lock("orders/42")?.acquire().await?;
+    /// let found = locks.inspect("orders/42").await?;
     /// assert!(found.held);
     /// println!("held by {:?} for {:?} more", found.label, found.remaining);
     /// # Ok(())
     /// # }
     /// ```
+    pub async fn inspect(&self, name: impl AsRef<str>) -> Result<Inspection> {
+        let key = LockKey::new(name)?;
+        self.backend().inspect(&key).await
+    }
+
+    /// Returns the keys that any client holds now and that begin with `prefix`, in no particular order. The prefix is
+    /// plain text, and an empty one matches every key.
+    ///
+    /// # Errors
+    ///
+    /// `Unsupported` if the store cannot distinguish the keys of locks from other keys, and `Unavailable` if it cannot
+    /// be reached. For other errors see [`Backend::list`].
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it only reads.
+    pub async fn list(&self, prefix: &str) -> Result<Vec<LockKey>> {
+        self.backend().list(prefix).await
+    }
+
+    /// Releases a lock, no matter which client holds it. All its readers and permits end too. Returns
+    /// [`Release::NotHeld`] if the lock was free.
+    ///
+    /// **This can give two holders.** The next client gets the lock at once, but the former holder may work on until
+    /// its next renewal, or until its deadline if its lease is fixed. That applies to a guard of this `Locks` too. So
+    /// make sure that the holder has stopped, or that the resource checks [fencing tokens](crate::Fence). The lock of a
+    /// crashed holder needs no forced release, because it ends with its lease.
+    ///
+    /// The lock may have changed hands since you have [inspected](Locks::inspect) it. To end only the grant that you
+    /// saw, use [`Backend::force_release_seen`].
+    ///
+    /// # Errors
+    ///
+    /// `InvalidInput` if `name` is not a valid [`LockKey`], and `Unavailable` if the store cannot be reached. For other
+    /// errors see [`Backend::force_release`]. After an error with [`Effect::Unknown`](crate::Effect::Unknown) the lock
+    /// may have been released, so a second call could end the grant of the next holder.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the lock may or may not be released, as after an error with `Effect::Unknown`. The
+    /// keeper does not continue the call.
+    pub async fn force_release(&self, name: impl AsRef<str>) -> Result<Release> {
+        let key = LockKey::new(name)?;
+        self.backend().force_release(&key).await
+    }
+
+    /// Returns the backend, for example to read its [`guarantees`](Backend::guarantees).
     #[must_use]
     pub fn backend(&self) -> &Arc<dyn Backend> {
         &self.handle.driver.backend

@@ -23,7 +23,7 @@ async fn a_thousand_readers_of_one_process_follow_a_writer_and_precede_the_next(
     assert!(poll!(&mut next).is_pending());
     drop(first);
     let mut readers = readers.await.unwrap().unwrap();
-    assert_eq!(locks.backend().inspect(write.key()).await.unwrap().holders, Some(1_000));
+    assert_eq!(locks.inspect(write.key()).await.unwrap().holders, Some(1_000));
     readers.truncate(1);
     assert!(tokio::time::timeout(SECOND * 100, &mut next).await.is_err());
     drop(readers);
@@ -85,7 +85,7 @@ async fn one_attempt_asks_the_store_only_if_no_side_is_exclusive() {
     ] {
         let guard = lock(held).acquire().await.unwrap();
         // From now on, the store grants what it is asked for.
-        locks.backend().force_release(guard.key()).await.unwrap();
+        locks.force_release(guard.key()).await.unwrap();
         let granted = lock(tried).try_acquire().await.unwrap();
         assert_eq!(granted.is_some(), asks, "{tried} beside {held}");
         try_join_all(granted.into_iter().chain([guard]).map(lock_core::LockGuard::release)).await.unwrap();
@@ -118,7 +118,7 @@ async fn readers_that_hold_the_lock_do_not_count_among_the_hundred_that_wait() {
         waiting.spawn(async move { lock.acquire().await });
         tokio::time::sleep(SECOND / 100).await;
     }
-    assert_eq!(locks.backend().inspect(read.key()).await.unwrap().waiters, Some(101));
+    assert_eq!(locks.inspect(read.key()).await.unwrap().waiters, Some(101));
 }
 
 #[tokio::test(start_paused = true)]
