@@ -24,8 +24,8 @@ const DURATION_SAMPLES: usize = 16;
 /// two readings is missed. Use a follower to show the leader or to send it requests; the leader must still check its
 /// own guard.
 ///
-/// It works on every store, because it only [inspects](Backend::inspect) the locks, once a second by default. It has no
-/// background task.
+/// It works on every store, because it only [inspects](crate::Locks::inspect) the locks, once a second by default. It
+/// has no background task.
 ///
 /// # Examples
 ///

@@ -148,12 +148,31 @@ impl Lock {
     /// Only one writer at a time sends requests to the store. [Readers](Lock::shared) and permits can send theirs
     /// together.
     ///
+    /// # When a waiter gives up
+    ///
+    /// The call waits for a busy lock without a timeout. During an outage it retries for
+    /// [`unavailable_after`](crate::Options::with_unavailable_after), which is 5 s by default.
+    ///
+    /// Once the call has waited for a busy lock, its requests are known to work. From then on a refusal counts as an
+    /// outage too, such as one by a new admission policy or of a login. So does an answer that the backend does not
+    /// understand. The call then logs a warning.
+    ///
+    /// The exception is a store that was replaced, because only a restart of the program helps:
+    ///
+    /// - Most endpoints lead to another etcd cluster.
+    /// - Kubernetes fails, and the kubeconfig now has another server, CA or login.
+    /// - The tables in PostgreSQL are gone. `lock-any` creates them again instead.
+    ///
+    /// That counts as an outage for one ttl, so that the leases of the old store end. Afterwards calls fail with
+    /// `Rejected`. End the program then, and let a service manager restart it. Only a running client waits for the old
+    /// leases. A new one cannot know that the store has lost them.
+    ///
     /// # Errors
     ///
     /// `Unavailable` if the store cannot be reached for
     /// [`Options::unavailable_after`](crate::Options::unavailable_after); the source is the cause of the last failure.
-    /// `Rejected`, `InvalidInput`, `Unsupported` and `ShutDown` are returned at once. So is `Backend`, unless the call
-    /// has already waited for a busy lock; then that error counts as an outage.
+    /// `InvalidInput`, `Unsupported` and `ShutDown` are returned at once. So are `Rejected` and `Backend`, unless the
+    /// call has already waited for a busy lock. If the store then goes on refusing it, the error is `Rejected`.
     ///
     /// # Cancel safety
     ///
@@ -166,6 +185,8 @@ impl Lock {
 
     /// Like [`acquire`](Lock::acquire), but waits for at most `limit`. A `limit` beyond the clock's range means no
     /// timeout. Zero means one attempt, which takes as long as the backend waits for an answer.
+    ///
+    /// During an outage the call retries until its timeout, regardless of `unavailable_after`.
     ///
     /// # Errors
     ///
@@ -337,9 +358,13 @@ impl Lock {
     ///
     /// `ShutDown` after [`Locks::shutdown`](crate::Locks::shutdown). `InvalidInput` and `Unsupported` end the election
     /// too, and are also logged. So do `Rejected` and `Backend`, until the candidate has led or waited. From then on it
-    /// returns them only if a restart could help: the store was replaced, or has refused the login for 3 minutes. End
-    /// the program then. It never returns `Lost`, `TimedOut` or an error that
-    /// [is temporary](crate::Error::is_temporary).
+    /// returns them only if a restart could help:
+    ///
+    /// - The store [was replaced](Lock#when-a-waiter-gives-up), and one ttl has passed.
+    /// - A login or a certificate has been refused for 3 minutes, and the client cannot read a new one.
+    ///
+    /// End the program then, and let a service manager restart it. The call never returns `Lost`, `TimedOut` or an
+    /// error that [is temporary](crate::Error::is_temporary).
     ///
     /// # Panics
     ///

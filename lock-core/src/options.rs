@@ -5,7 +5,8 @@ use tokio::runtime::Handle;
 
 use crate::{Effect, Error, ErrorKind, Lease, Result, runtime_thread};
 
-/// Settings of a [`Locks`](crate::Locks). The defaults suit a service.
+/// Settings of a [`Locks`](crate::Locks). They apply to every store, and the defaults suit a service. Pass them to
+/// [`Locks::with_options`](crate::Locks::with_options). A store's addresses and timeouts are options of its backend.
 ///
 /// # Examples
 ///
@@ -23,11 +24,11 @@ use crate::{Effect, Error, ErrorKind, Lease, Result, runtime_thread};
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Options {
-    /// The lease of locks that do not set their own. Default: renewed, 30 s.
+    /// The lease of locks that do not set their own. Default: renewed, 30 s. Its ttl must be between the backend's
+    /// [minimum](crate::backend::Guarantees::min_ttl) and 365 days.
     pub lease: Lease,
-    /// How long `acquire` and `release` retry while the store cannot be reached, before they fail. Default: 5 s. It
-    /// counts from the start of the outage or of the call, whichever is later, and includes time in the local queue. By
-    /// default, `acquire` retries for longer if the store is [slow rather than down](crate::backend::RequestLimit).
+    /// How long a call retries while the store cannot be reached, before it fails. Default: 5 s.
+    /// [`with_unavailable_after`](Self::with_unavailable_after) says to which calls it applies.
     pub unavailable_after: Duration,
     /// The maximum time that a lock is held, counted from its grant. Default: no limit. Minimum:
     /// [`MIN_MAX_HOLD`](Self::MIN_MAX_HOLD). After this time the lock is lost with
@@ -88,15 +89,35 @@ impl Options {
         }
     }
 
-    /// Sets the lease of locks that do not set their own.
+    /// Sets the lease of locks that do not [set their own](crate::Lock::with_lease). Default: renewed, 30 s.
+    ///
+    /// The ttl is how long a crashed holder blocks the others, and a held lock never survives an outage of a whole ttl.
+    /// If the ttl is below the backend's [minimum](crate::backend::Guarantees::min_ttl) or above 365 days, acquiring
+    /// fails with `InvalidInput`.
     #[must_use]
     pub fn with_lease(mut self, lease: Lease) -> Self {
         self.lease = lease;
         self
     }
 
-    /// Sets how long calls retry while the store cannot be reached. Zero means one attempt, but a release is always
-    /// retried at least once.
+    /// Sets how long a call retries while the store cannot be reached, before it fails. Default: 5 s. Zero means one
+    /// attempt.
+    ///
+    /// | call | retries during an outage |
+    /// | --- | --- |
+    /// | [`acquire`](crate::Lock::acquire), `run` | for this time |
+    /// | the calls of [`Once`](crate::Once) | for this time in each step |
+    /// | [`release`](crate::LockGuard::release) | for this time, but not beyond the lease, and at least once |
+    /// | [`acquire_within`](crate::Lock::acquire_within), `run_within` | until its own timeout |
+    /// | [`elect`](crate::Lock::elect) | without end |
+    /// | [`try_acquire`](crate::Lock::try_acquire), `try_run` | not at all |
+    /// | the renewal of a held lock | until the deadline of its lease |
+    ///
+    /// The time counts from the start of the outage or of the call, whichever is later. It includes the time that the
+    /// call waits behind other tasks of its `Locks`. It does not limit the wait for a busy lock.
+    ///
+    /// If the store is [slow rather than down](crate::backend::RequestLimit), `acquire` adds three of the grown request
+    /// timeouts to the default. A time that you set here is kept as it is.
     #[must_use]
     pub fn with_unavailable_after(mut self, limit: Duration) -> Self {
         self.unavailable_after = limit;
@@ -104,15 +125,20 @@ impl Options {
         self
     }
 
-    /// Sets the maximum time that a lock is held. If it is below [`MIN_MAX_HOLD`](Self::MIN_MAX_HOLD), acquiring fails
-    /// with `InvalidInput`.
+    /// Ends a lock this long after its grant, so that a hung task cannot keep it. Default: no limit. It does not limit
+    /// the delay of [`release_after`](crate::LockGuard::release_after). [`max_hold`](Self::max_hold) has the details.
+    ///
+    /// If `limit` is below 10 ms ([`MIN_MAX_HOLD`](Self::MIN_MAX_HOLD)), acquiring fails with `InvalidInput`.
     #[must_use]
     pub fn with_max_hold(mut self, limit: Duration) -> Self {
         self.max_hold = Some(limit);
         self
     }
 
-    /// Sets how long a body may take to stop after a shutdown or `max_hold`.
+    /// Sets how long work may take to stop after a shutdown or `max_hold`. Default: 10 s.
+    ///
+    /// The guard reports the loss at once. But while the work has not stopped, a renewed lease is still renewed for
+    /// this time. Then the lease runs out, even if the work goes on. [`grace`](Self::grace) says which work counts.
     #[must_use]
     pub fn with_grace(mut self, grace: Duration) -> Self {
         self.grace = grace;
@@ -120,7 +146,8 @@ impl Options {
     }
 
     /// Renews leases on a background thread, so that locks stay held while the program blocks all workers of its
-    /// runtime. All `Locks` of a process share that thread, and it does not follow tokio's paused time.
+    /// runtime. All `Locks` of a process share that thread, and it does not follow tokio's paused time. By default,
+    /// leases are renewed only while the keeper's runtime has a free worker.
     ///
     /// A program that hangs then keeps its locks too, unless it sets [`max_hold`](Self::max_hold). A client that you
     /// pass to a backend, as to `from_manager` or `from_client`, still needs its own runtime; use `connect` instead.
@@ -132,23 +159,28 @@ impl Options {
         self
     }
 
-    /// Runs the keeper on this runtime, which must have timers enabled. Connect the backend there too. For a program
-    /// that may block all its workers, [`with_keeper_thread`](Self::with_keeper_thread) is simpler.
+    /// Sets the runtime of the *keeper*, the task that renews leases. Default: the runtime of the first use. The
+    /// runtime must have timers enabled. Connect the backend there too.
+    ///
+    /// For a program that may block all its workers, [`with_keeper_thread`](Self::with_keeper_thread) is simpler.
     #[must_use]
     pub fn with_keeper_on(mut self, runtime: Handle) -> Self {
         self.keeper_on = Some(runtime);
         self
     }
 
-    /// Sets the label that is stored with each lock, if the store has room for one. If it is longer than
-    /// [`MAX_LABEL_LEN`](Self::MAX_LABEL_LEN), acquiring fails with `InvalidInput`.
+    /// Describes the holder to people who [inspect](crate::Locks::inspect) a lock, such as by host and pid. Default: no
+    /// label. It is stored with each lock, if the store has room for one.
+    ///
+    /// If it is longer than 256 bytes ([`MAX_LABEL_LEN`](Self::MAX_LABEL_LEN)), acquiring fails with `InvalidInput`.
     #[must_use]
     pub fn with_label(mut self, label: impl Into<Arc<str>>) -> Self {
         self.label = Some(label.into());
         self
     }
 
-    /// Sets whether log events show a [hash of each key](Self::hashed_keys).
+    /// Sets whether log events show a [hash of each key](Self::hashed_keys) instead of the key. Default: false. Errors
+    /// still contain the key.
     #[must_use]
     pub fn with_hashed_keys(mut self, hashed: bool) -> Self {
         self.hashed_keys = hashed;

@@ -30,6 +30,18 @@ const MAX_AWAITED: usize = 8;
 /// is cut to the length of the grown timeout: a timeout of 6 s then applies until 6 s after the late reply.
 ///
 /// Waiting longer is safe, because a lease counts from the sending of its request.
+///
+/// # A slow store
+///
+/// With the default options, a held lock survives replies that are 3 s late. A waiting `acquire` gets through, because
+/// it then [retries for longer](crate::Options::with_unavailable_after) too. There are some limits:
+///
+/// - Until the first late reply, calls that do not retry, such as `try_acquire`, fail.
+/// - While the timeout is grown, a dead connection looks like a slow one, and is replaced later.
+/// - **A timeout that you set is kept**, such as with a backend's `with_request_limit` or Redlock's `with_node_limit`.
+///   So are the timeouts of a Redis pool or connection manager that you pass, which are short by default.
+/// - A slow store renews fewer locks in time. A client that holds too many locks loses some of them.
+/// - A new client needs several replies to log in, so it may need a longer connect timeout.
 #[derive(Clone)]
 pub struct RequestLimit(Arc<State>);
 

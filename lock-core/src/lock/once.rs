@@ -29,7 +29,7 @@ pub(crate) const SEPARATOR: &str = "#hasp-once:";
 ///
 /// The *record* is the lock `<key>#hasp-once:<id>`, which stays in the store for `keep`. It is as safe as any lock
 /// there: if the store loses it, as in a failover of Redis, the job can run again. To repeat a run on purpose, pass
-/// [`record_key`](Once::record_key) to [`force_release`](crate::backend::Backend::force_release).
+/// [`record_key`](Once::record_key) to [`force_release`](crate::Locks::force_release).
 #[derive(Clone, Debug)]
 #[must_use = "this runs nothing; call `at_most_once` or `at_least_once`"]
 pub struct Once {
