@@ -43,8 +43,8 @@
 //! A default that is wrong for a store would go unnoticed. So a method has a default only if it is safe for every
 //! store. For example, [`Backend::supports`] and [`Backend::force_release_seen`] refuse by default.
 //!
-//! Later releases do not break a backend: every new method has a default, and [`Guarantees`] gets no new field. A new
-//! variant of a `#[non_exhaustive]` enum breaks no backend.
+//! A backend keeps working with later releases: every new method has a default, and [`Guarantees`] gets no new field.
+//! A new variant of a `#[non_exhaustive]` enum needs no change in a backend.
 
 pub mod batch;
 mod claim;
@@ -80,10 +80,10 @@ pub use crate::lease::drift;
 pub use crate::mode::Predecessors;
 use crate::{Effect, Error, ErrorKind, FencingToken, LockKey, Mode, Release, Result};
 
-/// A way of keeping locks in a store. [`Locks`](crate::Locks) calls it. Users rarely need it, because `Locks` has its own
+/// A way of keeping locks in a store. [`Locks`](crate::Locks) calls it. Users rarely do, because `Locks` has its own
 /// [`inspect`](crate::Locks::inspect), [`list`](crate::Locks::list) and [`force_release`](crate::Locks::force_release).
 ///
-/// **One call is one logical attempt.** The retry policy belongs to the driver, so a backend does not repeat a request
+/// **One call is one logical attempt.** The retry policy belongs to `Locks`, so a backend does not repeat a request
 /// that may have been applied. (It may send a request to another endpoint if the first endpoint certainly never
 /// received it, or if the request is safe to repeat.)
 ///
@@ -108,7 +108,7 @@ pub trait Backend: Debug + Send + Sync + 'static {
     /// Returns whether this backend, as it is configured, grants claims with this mode. No I/O. By default it has only
     /// exclusive locks. A backend that wraps another one must forward this call.
     ///
-    /// The driver sends no claim with an unsupported mode. A backend that still gets such a claim refuses it with
+    /// `Locks` sends no claim with an unsupported mode. A backend that still gets such a claim refuses it with
     /// [`Mode::check`], or grants it exclusively.
     ///
     /// # Contract
@@ -126,7 +126,7 @@ pub trait Backend: Debug + Send + Sync + 'static {
         mode.is_exclusive()
     }
 
-    /// Returns the request timeout while it has [grown](RequestLimit) because the store is slow. The driver then waits
+    /// Returns the request timeout while it has [grown](RequestLimit) because the store is slow. `Locks` then waits
     /// longer, too. No I/O. By default it is `None`. A backend that wraps another one should forward this call.
     fn grown_request_limit(&self) -> Option<Duration> {
         None
@@ -168,7 +168,7 @@ pub trait Backend: Debug + Send + Sync + 'static {
     /// `Effect::Unknown`.
     async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>>;
 
-    /// Restarts the ttl of each grant. Returns one answer per grant, in the order of the batch. The driver sends at
+    /// Restarts the ttl of each grant. Returns one answer per grant, in the order of the batch. The keeper sends at
     /// most 256 grants in one call, and a backend must accept 1,000. All answers of a call count only when it returns,
     /// so a backend that needs a request for each grant should have them [renewed alone](Grant::renewed_alone).
     ///
@@ -182,13 +182,13 @@ pub trait Backend: Debug + Send + Sync + 'static {
     /// - The new ttl counts from now; it is never added to the remaining time.
     /// - Only a last renewal shortens the life of the entry. Any other could undo an extension that has overtaken it.
     /// - The entry lives at least until `sent_at` plus the ttl of the answer. The last answer counts: if it gives less
-    ///   than an earlier one, the driver moves the holder's deadline to an earlier instant.
+    ///   than an earlier one, `Locks` moves the holder's deadline to an earlier instant.
     /// - A failed renewal does not fail the others.
     /// - A ttl that the store cannot keep returns `InvalidInput`, and does not change the lease.
     /// - A [last renewal](Renew::last) sets the remaining time exactly, even if it was longer before. The lock then
     ///   needs neither the grant nor this client: it stays held after [`close`](Backend::close) and after the end of
     ///   the process, and is free when the ttl is over. This applies if the guarantees say so. If the same owner holds
-    ///   the lock more than once, its other holds do not end earlier. The driver may repeat a last renewal, and may
+    ///   the lock more than once, its other holds do not end earlier. `Locks` may repeat a last renewal, and may
     ///   release the grant instead.
     ///
     /// # Errors
@@ -223,7 +223,7 @@ pub trait Backend: Debug + Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// Any kind except `TimedOut` and `Lost`. The driver repeats the call until the claim's ttl has passed. If a
+    /// Any kind except `TimedOut` and `Lost`. `Locks` repeats the call until the claim's ttl has passed. If a
     /// session keeps the entry, it goes on until the store answers or a shutdown begins.
     async fn abandon(&self, claim: &Claim) -> Result<Undone>;
 
@@ -310,7 +310,7 @@ pub trait Backend: Debug + Send + Sync + 'static {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "either a request can still be applied or none can")]
 pub enum Undone {
-    /// The claim has left nothing behind, and none of its requests can be applied any more. (The driver abandons a
+    /// The claim has left nothing behind, and none of its requests can be applied any more. (`Locks` abandons a
     /// claim only when none of its calls is running, or when their runtime is not driven.)
     Settled,
     /// The claim holds nothing now, but a request that is still on its way may be applied. Its effect then lasts for

@@ -1,9 +1,14 @@
-//! The part of a lock that does not depend on its store. Its files follow the life of a lock:
+//! The inside of `Locks`: the part of a lock that does not depend on its store.
+//!
+//! Elsewhere in Hasp, a *driver* is a program that wraps a foreign lock for the comparison. This module and its shared
+//! state, [`Driver`], keep the name only because the module's path is a log target, by which programs filter.
+//!
+//! The files follow the life of a lock:
 //!
 //! 1. `acquire`: a task waits for its `turn` in the local `queue`, then asks the store, within its `timeouts`. For
 //!    `fairness`, a busy client sometimes lets other clients go first.
 //! 2. `held_lease`: the grant becomes a lease. `phase` and `lease_state` have its rules, and `schedule` its due time.
-//! 3. `keeper`: one task renews all leases and ends them on time. `supervision` and its `watchdog` keep it running.
+//! 3. `keeper`: one task renews all leases and ends them on time. `supervision` and its `supervisor` keep it running.
 //! 4. `release`: the holder ends the lease. The keeper sends `pending` releases, for which no caller waits.
 //! 5. `shutdown`: all leases end at once. Each lock is released when its `work` has stopped.
 //!
@@ -15,8 +20,8 @@
 //! ```
 //!
 //! This file has the state that all these files share. The state always contains everything that is held or still has
-//! to be released, so that a shutdown finds it and a new keeper can take it over. Mutexes are locked in this order: the
-//! driver's, a lease's, the local queue's. None is held across an await.
+//! to be released, so that a shutdown finds it and a new keeper can take it over. Mutexes are locked in this order:
+//! this state's, a lease's, the local queue's. None is held across an await.
 //!
 //! There are four kinds of unfinished work, and each is kept in its own way. A user's call is only counted, so that an
 //! acquisition needs no further mutex or allocation. A renewal in flight is recorded in its lease. An *orphaned call*,
@@ -76,7 +81,7 @@ pub(crate) use self::retries::Retries;
 use self::schedule::Schedule;
 pub(crate) use self::shutdown::Shutdown;
 pub(crate) use self::supervision::Dependant;
-use self::supervision::{Supervisor, Watchdog};
+use self::supervision::{KeeperStarter, Supervisor};
 pub(crate) use self::work::{GuardState, Work};
 pub(crate) use self::worker::Worker;
 use crate::backend::{Backend, Expiry, Guarantees};
@@ -127,7 +132,7 @@ struct DriverState {
     jobs: BTreeMap<(LockKey, u64), Arc<HeldLease>>,
     closing: Option<Closing>,
     keeper: KeeperState,
-    watchdog: Watchdog,
+    supervisor: Supervisor,
     /// Whether anything was scheduled since the keeper last ran.
     active: bool,
     handles_gone: bool,
@@ -164,14 +169,14 @@ impl Driver {
             self.wake_keeper_at(&mut state, due);
         }
         if held.grant.loss.is_some() {
-            state.watchdog.listens = true;
+            state.supervisor.listens = true;
             state.unwatched_signals.push(Arc::clone(held));
             self.wake_keeper_at(&mut state, now);
         }
         let keeper_runs = state.keeper.runs();
         drop(state);
         if !keeper_runs {
-            self.supervisor().ensure_keeper();
+            self.keeper_starter().ensure_keeper();
         }
         // A shutdown may have listed the leases just before this one was added.
         if self.closing.is_raised() {
@@ -303,7 +308,7 @@ impl Driver {
     fn wake_keeper_at(&self, state: &mut DriverState, at: Moment) {
         state.active = true;
         if !state.keeper.runs() {
-            state.watchdog.expect_keeper(at);
+            state.supervisor.expect_keeper(at);
             self.keeper_wanted.notify_waiters();
         } else if state.keeper.planned.is_none_or(|planned| at < planned) {
             state.plan_keeper(Some(at));
@@ -316,8 +321,8 @@ impl Driver {
         self.wake_keeper_at(&mut self.state(), Moment::now());
     }
 
-    pub(crate) fn supervisor(self: &Arc<Self>) -> Supervisor<'_> {
-        Supervisor { driver: self }
+    pub(crate) fn keeper_starter(self: &Arc<Self>) -> KeeperStarter<'_> {
+        KeeperStarter { driver: self }
     }
 
     /// Refuses new work after `shutdown` has started.
@@ -430,7 +435,7 @@ impl DriverState {
             jobs: BTreeMap::new(),
             closing: None,
             keeper: KeeperState::default(),
-            watchdog: Watchdog::default(),
+            supervisor: Supervisor::default(),
             active: false,
             handles_gone: false,
         }
@@ -448,12 +453,12 @@ impl DriverState {
     fn plan_keeper(&mut self, at: Option<Moment>) {
         self.keeper.planned = at;
         if let Some(at) = at {
-            self.watchdog.expect_keeper(at);
+            self.supervisor.expect_keeper(at);
         }
     }
 
-    /// Takes the calls that can never run, because there is no keeper and no handle that could start one. They keep the
-    /// driver alive, and the driver keeps them, so they must be dropped.
+    /// Takes the calls that can never run, because there is no keeper and no handle that could start one. They keep
+    /// this state alive, and this state keeps them, so they must be dropped.
     fn take_unrunnable_calls(&mut self) -> VecDeque<(u64, OrphanFuture)> {
         if self.handles_gone && !self.keeper.runs() {
             std::mem::take(&mut self.pending_releases.orphaned_calls)

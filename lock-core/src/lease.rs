@@ -79,7 +79,7 @@ impl fmt::Debug for Lease {
     }
 }
 
-/// The part of a ttl that a holder gives up because clocks run at different rates: 1 % plus 2 ms. The driver subtracts
+/// The part of a ttl that a holder gives up because clocks run at different rates: 1 % plus 2 ms. `Locks` subtracts
 /// it from every deadline, so a backend needs it only to compute a validity of its own.
 ///
 /// The figures come from `redlock-rb`, the reference implementation of Redlock.

@@ -50,7 +50,7 @@ pub(crate) fn shared() -> io::Result<&'static Handle> {
             return Ok(&entry.thread.runtime);
         }
     }
-    let thread = RuntimeThread::start("hasp-watchdog")?;
+    let thread = RuntimeThread::start("hasp-supervisor")?;
     let entry = Box::new(Entry { process: Process::current(), thread, child: OnceLock::new() });
     Ok(&next.get_or_init(|| entry).thread.runtime)
 }

@@ -1,4 +1,4 @@
-//! How much memory the driver needs for each lock. The backend of this test answers at once and keeps nothing.
+//! How much memory `Locks` needs for each lock. The backend of this test answers at once and keeps nothing.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Readers and permits in the driver: the local queue, sets, single runs and blocking locks.
+//! Readers and permits in `Locks`: the local queue, sets, single runs and blocking locks.
 
 #![allow(clippy::unwrap_used, reason = "the functions below are for tests only")]
 

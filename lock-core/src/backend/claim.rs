@@ -8,7 +8,7 @@ use crate::{Lease, LockKey, Mode, Owner, runtime_thread};
 
 /// One attempt to acquire a lock, with everything that a backend needs to know about it. Cheap to clone.
 ///
-/// The driver creates one claim per acquisition and uses it for every request of that acquisition, so that a backend
+/// `Locks` creates one claim per acquisition and uses it for every request of that acquisition, so that a backend
 /// finds its own grant again after a lost reply.
 #[derive(Clone, Debug)]
 #[non_exhaustive]

@@ -57,14 +57,14 @@ impl Grant {
         self
     }
 
-    /// Returns the same grant with a signal that the driver watches.
+    /// Returns the same grant with a signal that the keeper watches.
     #[must_use]
     pub fn with_loss_signal(mut self, signal: LossSignal) -> Self {
         self.loss = Some(signal);
         self
     }
 
-    /// Returns the same grant, which the driver renews in a call of its own. Use it if renewals cannot share a request.
+    /// Returns the same grant, which the keeper renews in a call of its own. Use it if renewals cannot share a request.
     /// In a batch, the first answer would wait for the last one, and might be too late by then.
     #[must_use]
     pub fn renewed_alone(mut self) -> Self {
@@ -155,7 +155,7 @@ impl Renewal {
     }
 }
 
-/// The signal by which a backend reports a lost grant to the driver at once, such as when a session has ended. Clones
+/// The signal by which a backend reports a lost grant to `Locks` at once, such as when a session has ended. Clones
 /// share one signal.
 #[derive(Clone, Debug, Default)]
 pub struct LossSignal(Arc<Flag>);

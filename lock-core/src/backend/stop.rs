@@ -4,7 +4,7 @@ use super::wait::StepBack;
 use crate::flag::Flag;
 use crate::{FencingToken, Moment};
 
-/// The signal by which the driver stops a waiting [`Backend::acquire`](super::Backend::acquire), and through which that
+/// The signal by which `Locks` stops a waiting [`Backend::acquire`](super::Backend::acquire), and through which that
 /// call reports why it waits. Clones share one signal.
 #[derive(Clone, Debug, Default)]
 pub struct Stop(Arc<Signals>);
@@ -16,14 +16,14 @@ struct Signals {
     notes: Mutex<Notes>,
 }
 
-/// What the driver and a waiting call tell each other.
+/// What `Locks` and a waiting call tell each other.
 #[derive(Debug, Default)]
 pub(crate) struct Notes {
     pub(crate) blocker: Option<Blocker>,
     holder: Option<FencingToken>,
     /// When the call has last seen the lock change hands.
     pub(crate) changed_hands_at: Option<Moment>,
-    /// Set by the driver, and taken by the loop that waits.
+    /// Set by `Locks`, and taken by the loop that waits.
     pub(crate) step_back: Option<Box<StepBack>>,
     /// When the call, while it stepped back, found that no other client had taken the lock for a whole gap.
     pub(crate) unwanted_at: Option<Moment>,

@@ -1,7 +1,7 @@
 //! Loops for a backend that waits for a lock: by polling ([`poll`]) or by notification ([`notified`]).
 //!
 //! Both start with an attempt, so a free lock costs one request. Only a client that steps back listens first. Both
-//! report to the driver when the store has answered "busy". Neither drops a request that has been sent.
+//! report to `Locks` when the store has answered "busy". Neither drops a request that has been sent.
 
 mod step_back;
 mod turn;
@@ -50,7 +50,7 @@ pub enum Attempt {
 ///
 /// # Cancel safety
 ///
-/// As for `attempt`. The driver does not drop a backend's calls.
+/// As for `attempt`. `Locks` does not drop a backend's calls.
 pub async fn poll<A, F>(stop: &Stop, interval: Duration, mut attempt: A) -> Result<Option<Grant>>
 where
     A: FnMut() -> F + Send,
@@ -232,7 +232,7 @@ impl Default for Pace {
 ///
 /// # Cancel safety
 ///
-/// As for `attempt` and `subscribe`. The driver does not drop a backend's calls.
+/// As for `attempt` and `subscribe`. `Locks` does not drop a backend's calls.
 pub async fn notified<A, F, S, G, W>(stop: &Stop, mut attempt: A, subscribe: S) -> Result<Option<Grant>>
 where
     A: FnMut() -> F + Send,
@@ -265,7 +265,7 @@ where
 ///
 /// # Cancel safety
 ///
-/// As for `attempt`. The driver does not drop a backend's calls.
+/// As for `attempt`. `Locks` does not drop a backend's calls.
 pub async fn subscribed<A, F>(stop: &Stop, mut attempt: A, source: &impl WakeSource) -> Result<Option<Grant>>
 where
     A: FnMut() -> F + Send,

@@ -16,7 +16,7 @@ use super::queue::{Delay, Outage, QueueEntry};
 use super::report::Reporter;
 use super::timeouts::{Timeouts, timed_out};
 use super::turn::{try_for_turn, wait_for_turn};
-use super::{Driver, HeldLease, InFlight, Retries, STALL_TIMEOUT, nested};
+use super::{Driver, HeldLease, InFlight, Retries, nested};
 use crate::backend::{Claim, ClaimId, Grant, Stop};
 use crate::clock::sleep_until;
 use crate::owner::random_bits;
@@ -113,7 +113,7 @@ impl<'a> Acquisition<'a> {
         consume_budget().await;
         let in_flight = InFlight::begin(driver, operation)?;
         check(driver, request, operation)?;
-        driver.supervisor().ensure_keeper();
+        driver.keeper_starter().ensure_keeper();
         let entry = match request.owner {
             None => try_for_turn(driver, request.key, request.mode),
             Some(_) => Some(driver.queue.bypass(request.key)),
@@ -154,7 +154,7 @@ impl<'a> Acquisition<'a> {
         let mut since = arrived_at;
         loop {
             self.driver.check_open("acquire")?;
-            self.driver.supervisor().ensure_keeper_at(since);
+            self.driver.keeper_starter().ensure_keeper_at(since);
             let error = match self.wait_once(call_timeouts).await {
                 Ok(grant) => {
                     let wanted_at = contest.as_ref().map_or(arrived_at, |contest| {
@@ -309,7 +309,7 @@ impl<'a> Acquisition<'a> {
         }
     }
 
-    /// Turns a grant into a held lease. Fails if the driver is shutting down, if the caller passed an owner to a
+    /// Turns a grant into a held lease. Fails if a shutdown has begun, if the caller passed an owner to a
     /// backend that is not re-entrant, or if the deadline has passed. In the last case, `wait` tries again.
     fn accept_grant(&mut self, grant: Grant, wanted_at: Option<Moment>) -> Result<Arc<HeldLease>> {
         let ttl = self.claim.lease.ttl().min(grant.ttl);
@@ -342,7 +342,7 @@ impl<'a> Acquisition<'a> {
     fn reject_grant(&mut self, grant: Grant) {
         self.has_effect = true;
         self.driver.add_pending_release(PendingRelease::of_grant(grant, std::mem::take(&mut self.uncertain)));
-        self.driver.supervisor().ensure_keeper();
+        self.driver.keeper_starter().ensure_keeper();
         let Claim { ref key, lease, mode, .. } = self.claim;
         self.claim = claim(self.driver, &LockRequest { key, owner: self.owner, lease, mode });
     }
@@ -397,7 +397,7 @@ impl Event {
                     biased;
                     () = timeouts.reached(driver, outage) => Self::TimedOut,
                     // The waiter may depend on a release that only a keeper sends.
-                    never = driver.supervisor().supervise(Some(STALL_TIMEOUT)), if waiting => match never {},
+                    never = driver.keeper_starter().keep_running(), if waiting => match never {},
                     never = nested::warn_of_long_wait(driver, key), if waiting => match never {},
                 }
             })

@@ -224,7 +224,7 @@ impl KeeperTask {
         state.plan_keeper(next);
         state.keeper.is_renewing = Arc::strong_count(&self.renewals) > 1;
         if state.keeper.is_renewing {
-            state.watchdog.expect_keeper(Moment::now());
+            state.supervisor.expect_keeper(Moment::now());
         }
         NextStep::Sleep(next)
     }

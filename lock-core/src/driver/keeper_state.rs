@@ -1,4 +1,4 @@
-//! Which keeper runs, and whether it is on time. The keeper and the tasks that supervise it share this state.
+//! Which keeper runs, and whether it is on time. The keeper and the tasks that depend on it share this state.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -449,7 +449,7 @@ impl LeaseState {
     }
 
     /// Handles the answer to a renewal that a newer one has overtaken, because the keeper that sent it was replaced.
-    /// A backend that breaks the contract may have cut the newer ttl, but only after the newer request was sent. So a
+    /// A backend that violates the contract may have cut the newer ttl, but only after the newer request was sent. So a
     /// renewed lease is renewed at once, and a fixed lease counts the shorter ttl from that request.
     fn apply_overtaken(&mut self, overtaken: &Renewal, now: Moment) {
         if self.renewed {

@@ -8,7 +8,7 @@ pub(crate) enum Phase {
     Held,
     /// The holder has given up its guard. The jobs are asked to stop, and the lease goes on until they have.
     LeftToJobs,
-    /// The guard reports the loss, but the driver has not handled it yet.
+    /// The guard reports the loss, but `take_loss` has not handled it yet.
     Lost(LossReason),
     /// The entry is kept for work that has yet to stop. No renewal begins after the given moment.
     InGrace(LossReason, Moment),
@@ -51,7 +51,7 @@ impl Phase {
         }
     }
 
-    /// Whether the driver no longer keeps the entry for any work.
+    /// Whether the entry is no longer kept for any work.
     pub(crate) fn is_over(self) -> bool {
         matches!(self, Self::Expiring(_) | Self::Releasing(_))
     }

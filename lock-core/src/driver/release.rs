@@ -1,7 +1,7 @@
 //! Releasing, at once or after a delay, for a caller that waits for the answer.
 //!
 //! A delayed release is the last renewal of its grant, and each retry asks only for the time that is left. If the store
-//! cannot keep a lock without its client, or the delay is below its shortest ttl, the driver keeps the lock for the
+//! cannot keep a lock without its client, or the delay is below its shortest ttl, the keeper renews the lock for the
 //! delay instead. `max_hold` does not limit the delay, because a scheduled job could otherwise run twice.
 
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use super::call::Call;
 use super::lease_state::PlannedEnd;
 use super::pending::{OrphanedCall, PendingRelease};
 use super::release_request::send_release;
-use super::{Driver, HeldLease, InFlight, STALL_TIMEOUT, supervision};
+use super::{Driver, HeldLease, InFlight, supervision};
 use crate::backend::Guarantees;
 use crate::clock::sleep_until;
 use crate::{Effect, ErrorKind, LossReason, Moment, Release, Result};
@@ -33,7 +33,7 @@ pub(crate) async fn release_lease(
     let answer = if planned_end.is_some() && !was_held { answer.map(|_| Release::NotHeld) } else { answer };
     if let Some(pending) = PendingRelease::after_release(&held, &answer) {
         driver.add_pending_release(pending);
-        driver.supervisor().ensure_keeper();
+        driver.keeper_starter().ensure_keeper();
     }
     answer
 }
@@ -133,11 +133,11 @@ async fn await_renewal(driver: &Arc<Driver>, held: &HeldLease) {
     tokio::select! {
         biased;
         () = held.renewal_ended() => {}
-        never = driver.supervisor().supervise(Some(STALL_TIMEOUT)) => match never {},
+        never = driver.keeper_starter().keep_running() => match never {},
     }
 }
 
-/// Releases a lease after `delay`. The store keeps the lock until then, if it can. Otherwise the driver renews the
+/// Releases a lease after `delay`. The store keeps the lock until then, if it can. Otherwise the keeper renews the
 /// lock, and this function returns only after the release.
 pub(crate) async fn release_lease_after(
     driver: &Arc<Driver>,

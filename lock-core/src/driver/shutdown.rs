@@ -112,7 +112,7 @@ impl<'a> Shutdown<'a> {
             biased;
             () = ended => {}
             () = is_late => {}
-            never = self.driver.supervisor().supervise(Some(STALL_TIMEOUT)) => match never {},
+            never = self.driver.keeper_starter().keep_running() => match never {},
         }
         leases.retain(|held| held.has_work(&matches));
         leases
@@ -143,7 +143,7 @@ impl<'a> Shutdown<'a> {
                 biased;
                 () = settled => {}
                 () = sleep_until(give_up_at) => {
-                    let is_late = driver.supervisor().ensure_keeper().is_some() && give_up_at < latest;
+                    let is_late = driver.keeper_starter().ensure_keeper().is_some() && give_up_at < latest;
                     if is_late {
                         give_up_at = latest;
                     }
@@ -157,7 +157,7 @@ impl<'a> Shutdown<'a> {
                     );
                     return Err(driver.error(ErrorKind::Unavailable, "shutdown", message).with_effect(Effect::Unknown));
                 }
-                never = driver.supervisor().supervise(Some(STALL_TIMEOUT)) => match never {},
+                never = driver.keeper_starter().keep_running() => match never {},
             }
         }
     }
@@ -175,7 +175,7 @@ fn close_backend(driver: &Arc<Driver>) -> CloseCall {
     let call = state.closing.get_or_insert_with(|| Closing::new(Arc::clone(&driver.backend))).call();
     driver.wake_keeper_at(&mut state, Moment::now());
     drop(state);
-    driver.supervisor().ensure_keeper();
+    driver.keeper_starter().ensure_keeper();
     call
 }
 

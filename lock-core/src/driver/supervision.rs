@@ -3,8 +3,11 @@
 //! The runtime of a keeper may have ended, may lack timers, or may not be polled by any thread. So a keeper that does
 //! not run on time is replaced, and only finishes the calls that it has started. If a keeper cannot start on the
 //! configured runtime, it starts on the caller's. If that fails too, the next start follows after a pause.
+//!
+//! That is the job of [`KeeperStarter`], which runs in the caller's task. A task that blocks its thread cannot do it,
+//! so the [`Supervisor`] also watches the keeper, from a thread of its own.
 
-mod watchdog;
+mod supervisor;
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -15,22 +18,22 @@ use futures_util::future::OptionFuture;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
-pub(crate) use self::watchdog::Dependant;
-pub(super) use self::watchdog::Watchdog;
+pub(crate) use self::supervisor::Dependant;
+pub(super) use self::supervisor::Supervisor;
 use super::keeper::KeeperTask;
 use super::keeper_state::Health;
-use super::{Driver, HeldLease};
+use super::{Driver, HeldLease, STALL_TIMEOUT};
 use crate::backend::{LossSignal, MovableTask};
 use crate::clock::sleep_until;
 use crate::{LossReason, Moment, runtime_thread};
 
-/// Starts and replaces the keeper of a driver, from the task that needs it.
+/// Starts and replaces the keeper of a `Locks`, from the task that needs it.
 #[derive(Clone, Copy)]
-pub(crate) struct Supervisor<'a> {
+pub(crate) struct KeeperStarter<'a> {
     pub(super) driver: &'a Arc<Driver>,
 }
 
-impl Supervisor<'_> {
+impl KeeperStarter<'_> {
     /// Starts the keeper unless it runs, and replaces a keeper that is late by a second. Without a runtime it does
     /// nothing: the next call from within a runtime starts the keeper. If a later check is needed, it returns when.
     pub(crate) fn ensure_keeper(self) -> Option<Instant> {
@@ -103,29 +106,35 @@ impl Supervisor<'_> {
             return false;
         }
         state.keeper.task = Some(Arc::new(task));
-        // If the start was slow, the watchdog has found no task to move, and has stopped checking.
+        // If the start was slow, the supervisor has found no task to move, and has stopped checking.
         if let Some(planned) = state.keeper.planned {
-            state.watchdog.expect_keeper(planned);
+            state.supervisor.expect_keeper(planned);
         }
         drop(state);
-        Watchdog::start(self.driver, runtime);
+        Supervisor::start(self.driver, runtime);
         true
     }
 
     /// Makes sure that a keeper runs while this future is polled: it starts a missing keeper and replaces a late one.
-    /// `every` is the interval of additional checks, for a caller that needs the keeper's work now.
-    pub(crate) async fn supervise(self, every: Option<Duration>) -> Infallible {
+    /// The caller needs the keeper's work now, so this checks the keeper at least once in each [`STALL_TIMEOUT`].
+    pub(crate) async fn keep_running(self) -> Infallible {
         // Boxed to keep the callers' futures small: many contain this future, but few poll it.
-        Box::pin(self.supervise_in_place(every)).await
+        Box::pin(self.check_repeatedly(Some(STALL_TIMEOUT))).await
     }
 
-    async fn supervise_in_place(self, every: Option<Duration>) -> Infallible {
+    /// Like [`keep_running`](Self::keep_running), but without periodic checks, for a caller that has its own timer.
+    async fn keep_running_on_demand(self) -> Infallible {
+        Box::pin(self.check_repeatedly(None)).await
+    }
+
+    /// Checks the keeper whenever one is wanted or may have stalled, and after each `interval`.
+    async fn check_repeatedly(self, interval: Option<Duration>) -> Infallible {
         let _dependant = Dependant::current(self.driver);
         loop {
             let mut wanted = pin!(self.driver.keeper_wanted.notified());
             wanted.as_mut().enable();
             let health_check = self.ensure_keeper();
-            let interval_check = every.map(|every| Instant::now() + every);
+            let interval_check = interval.map(|interval| Instant::now() + interval);
             match health_check.into_iter().chain(interval_check).min() {
                 None => wanted.await,
                 Some(again) => {
@@ -173,14 +182,14 @@ async fn watch<T>(driver: &Weak<Driver>, held: &HeldLease, check: impl Fn() -> R
             Err(next_check) => next_check,
         };
         let driver = driver.upgrade();
-        let supervise = driver.as_ref().map(|driver| driver.supervisor().supervise(None));
+        let keep_running = driver.as_ref().map(|driver| driver.keeper_starter().keep_running_on_demand());
         let signal = held.grant.loss.as_ref().map(LossSignal::fired);
         tokio::select! {
             biased;
             () = changed => {}
             Some(()) = OptionFuture::from(signal) => {}
             () = sleep_until(next_check) => {}
-            Some(never) = OptionFuture::from(supervise) => match never {},
+            Some(never) = OptionFuture::from(keep_running) => match never {},
         }
     }
 }

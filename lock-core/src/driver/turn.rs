@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::queue::{Ahead, Outage, QueueEntry, Waiter};
 use super::timeouts::Timeouts;
-use super::{Backoff, Driver, STALL_TIMEOUT, nested, supervision};
+use super::{Backoff, Driver, nested, supervision};
 use crate::clock::sleep_until;
 use crate::{Effect, LockKey, Mode, Moment, Result};
 
@@ -47,7 +47,7 @@ async fn wait_behind(
     timeouts: Timeouts,
     mut waiter: Waiter,
 ) -> Result<QueueEntry> {
-    driver.supervisor().ensure_keeper();
+    driver.keeper_starter().ensure_keeper();
     driver.report.waiting(key, "this process");
     let mut warning = pin!(nested::warn_of_long_wait(driver, key));
     loop {
@@ -66,7 +66,7 @@ async fn wait_behind(
             () = waiter.woken() => {}
             never = &mut warning => match never {},
             never = hurry_ahead(driver, outage.as_ref(), timeouts) => match never {},
-            never = supervise_ahead(driver, waiter.ahead()) => match never {},
+            never = watch_ahead(driver, waiter.ahead()) => match never {},
         }
         if let Some(entry) = waiter.take_entry() {
             return Ok(entry);
@@ -85,13 +85,13 @@ async fn hurry_ahead(driver: &Driver, outage: Option<&Outage>, timeouts: Timeout
 
 /// The first waiter makes sure that whatever is ahead of it ends: a lost lease must leave the queue, and a keeper must
 /// send the pending releases.
-async fn supervise_ahead(driver: &Arc<Driver>, ahead: Ahead) -> Infallible {
+async fn watch_ahead(driver: &Arc<Driver>, ahead: Ahead) -> Infallible {
     let held = match ahead {
         Ahead::Waiters => std::future::pending().await,
-        Ahead::Contender => return driver.supervisor().supervise(Some(STALL_TIMEOUT)).await,
+        Ahead::Contender => return driver.keeper_starter().keep_running().await,
         Ahead::Holder(held) => held,
     };
     supervision::lost(&Arc::downgrade(driver), &held).await;
     driver.finish_if_lost(&held);
-    driver.supervisor().supervise(Some(STALL_TIMEOUT)).await
+    driver.keeper_starter().keep_running().await
 }

@@ -1,4 +1,4 @@
-//! Runs a closure of `spawn_blocking`, which the driver calls a *job*.
+//! Runs a closure of `spawn_blocking`, which this crate calls a *job*.
 
 use std::panic::resume_unwind;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 #[cfg(doc)]
 use super::LockGuard;
 use crate::driver::lease_state::Extended;
-use crate::driver::{Driver, HeldLease, STALL_TIMEOUT, supervision};
+use crate::driver::{Driver, HeldLease, supervision};
 use crate::process::Process;
 use crate::{Effect, Error, ErrorKind, LossReason, Moment, Result};
 
@@ -125,7 +125,7 @@ impl Watch {
             Ok(answer) = answer => answer,
             // The store may have applied the extension.
             reason = self.lost() => Err(self.lost_error("extend", reason).with_effect(Effect::Unknown)),
-            never = driver.supervisor().supervise(Some(STALL_TIMEOUT)) => match never {},
+            never = driver.keeper_starter().keep_running() => match never {},
         }
     }
 

@@ -26,7 +26,7 @@ where
         };
         has_led = true;
         match term {
-            // The driver has logged the loss.
+            // The loss is already logged.
             Err(error) if error.kind() == ErrorKind::Lost => pause().await,
             Err(error) if error.kind() != ErrorKind::ShutDown => {
                 // The error is also logged, because an election often runs in a task whose result nobody reads.

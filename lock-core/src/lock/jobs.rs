@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use super::Lock;
-use crate::driver::{HeldLease, STALL_TIMEOUT};
+use crate::driver::HeldLease;
 use crate::{LockGuard, Result};
 
 /// After this time, a wait for jobs gets a warning.
@@ -28,7 +28,7 @@ where
                 () = driver.closing.raised() => driver.check_open("acquire")?,
                 () = returned(lock, &former) => {}
                 // The former lease may still need renewals.
-                never = driver.supervisor().supervise(Some(STALL_TIMEOUT)) => match never {},
+                never = driver.keeper_starter().keep_running() => match never {},
             }
         }
         let guard = acquire().await?;

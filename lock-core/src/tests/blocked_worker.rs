@@ -118,7 +118,7 @@ fn the_keeper_thread_renews_without_a_free_worker() {
 }
 
 #[test]
-fn the_watchdog_keeps_nothing_alive() {
+fn the_supervisor_keeps_nothing_alive() {
     let (runtime, locks) = (workers(2), locks(&Store::new(), Options::new()));
     run_blocked(&runtime, &locks, async {});
     let driver = std::sync::Arc::downgrade(&locks.handle.driver);

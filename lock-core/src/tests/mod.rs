@@ -1,4 +1,4 @@
-//! Tests of the lease rules and the driver, in virtual time, against a scripted store.
+//! Tests of the lease rules and `Locks`, in virtual time, against a scripted store.
 
 mod acquire;
 mod batch;

@@ -86,7 +86,7 @@ fn failed_starts_of_the_keeper_are_followed_by_pauses() {
     drop(ended);
     let _callers = handle.enter();
     for _ in 0..1_000 {
-        assert!(locks.handle.driver.supervisor().ensure_keeper().is_some(), "it returns when to try again");
+        assert!(locks.handle.driver.keeper_starter().ensure_keeper().is_some(), "it returns when to try again");
     }
     let started = locks.handle.driver.keepers_started();
     assert!(started <= 4, "the keeper was started {started} times without a pause");

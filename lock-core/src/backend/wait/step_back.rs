@@ -124,8 +124,8 @@ impl StepBack {
         None
     }
 
-    /// Sleeps until `moment`, and returns whether the step back goes on. It ends only between two requests, because the
-    /// driver runs every call of a backend to its end.
+    /// Sleeps until `moment`, and returns whether the step back goes on. It ends only between two requests, because
+    /// `Locks` runs every call of a backend to its end.
     async fn lasts_until(&self, moment: Moment, stop: &Stop) -> bool {
         tokio::select! {
             biased;

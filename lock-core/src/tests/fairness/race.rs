@@ -148,11 +148,11 @@ impl Backend for Race {
     }
 
     async fn list(&self, _: &str) -> Result<Vec<LockKey>> {
-        unreachable!("the driver lists no locks")
+        unreachable!("`Locks` lists no locks")
     }
 
     async fn force_release(&self, _: &LockKey) -> Result<Release> {
-        unreachable!("the driver forces no release")
+        unreachable!("`Locks` forces no release")
     }
 
     async fn close(&self) -> Result<()> {

@@ -116,7 +116,7 @@ impl Actor {
         let locks = self.locks.clone();
         self.runtimes.spawn_user(0, async move {
             sleep(next_call_after).await;
-            locks.handle.driver.supervisor().ensure_keeper();
+            locks.handle.driver.keeper_starter().ensure_keeper();
         });
     }
 

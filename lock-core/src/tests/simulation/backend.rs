@@ -113,7 +113,7 @@ impl SimulatedBackend {
     fn counted_from(&self, sent_at: Moment, ttl: Duration) -> Moment {
         match self.flaw {
             Some(Flaw::DeadlineFromReply) => Moment::now(),
-            // Cancels the drift allowance that the driver subtracts.
+            // Cancels the drift allowance that `Locks` subtracts.
             Some(Flaw::NoDriftAllowance) => sent_at.saturating_add(lease::drift(ttl)),
             _ => sent_at,
         }

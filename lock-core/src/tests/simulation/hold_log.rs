@@ -89,7 +89,7 @@ pub(super) struct Work {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum WorkKind {
-    /// The driver does not know of this work, so `max_hold` and a shutdown do not wait for it.
+    /// `Locks` does not know of this work, so `max_hold` and a shutdown do not wait for it.
     BareGuard,
     Body,
     Job,

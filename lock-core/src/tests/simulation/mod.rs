@@ -1,4 +1,4 @@
-//! Runs the real driver in a simulated world: several processes with their own clocks, a network that loses, delays,
+//! Runs the real `Locks` in a simulated world: several processes with their own clocks, a network that loses, delays,
 //! duplicates and reorders messages, and a store with outages. A seed determines the whole run.
 //!
 //! Each actor has one or two [`runtimes`] with paused clocks. The world has its own time, which the actors cannot see.
@@ -12,7 +12,7 @@
 //! - A wait does not time out while its lock stays free.
 //!
 //! The store is a model, so this finds no bugs in client libraries, sockets, scripts or parallel threads. It also
-//! leaves out the watchdog, sessions and wake-ups by message. `lock-redlock` has its own simulation.
+//! leaves out the supervisor, sessions and wake-ups by message. `lock-redlock` has its own simulation.
 
 mod actor;
 mod backend;

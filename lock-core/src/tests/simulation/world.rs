@@ -57,7 +57,7 @@ enum Event {
 impl World {
     pub(super) fn new(seed: u64, draw: impl FnOnce(&mut Rng) -> Plan, flaw: Option<Flaw>, traced: bool) -> Self {
         let mut rng = Rng::with_seed(seed);
-        // The jitter of the driver, and the choices of the users.
+        // The jitter of `Locks`, and the choices of the users.
         fastrand::seed(rng.u64(..));
         let (plan, outcomes) = (draw(&mut rng), Arc::default());
         let actors =

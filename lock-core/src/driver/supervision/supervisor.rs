@@ -2,10 +2,10 @@
 //!
 //! One task that blocks its thread can stop the keeper, although tokio's other workers are idle. They do not take over
 //! the timers and sockets until something wakes them, and the keeper may be [reserved](crate::backend::MovableTask) for
-//! the blocked worker. So the watchdog spawns a task on the runtime. That wakes an idle worker, which moves the keeper
-//! to itself, and from then on reads the sockets.
+//! the blocked worker. So the supervisor spawns a task on the runtime. That wakes an idle worker, which moves the
+//! keeper to itself, and from then on reads the sockets.
 //!
-//! The watchdog renews nothing, so the leases of a runtime without a free worker still run out. It ignores
+//! The supervisor renews nothing, so the leases of a runtime without a free worker still run out. It ignores
 //! `current_thread` runtimes, which have no second worker, and whose clock a test may have paused.
 
 use std::sync::{Arc, Weak};
@@ -19,19 +19,22 @@ use tokio::time::timeout;
 use crate::driver::{Driver, STALL_TIMEOUT};
 use crate::{Moment, runtime_thread};
 
-/// How late a keeper may be. The watchdog checks a busy keeper at most once in this time.
+/// Not the module's path, because programs may filter their logs by this released name.
+const LOG_TARGET: &str = "lock_core::driver::supervision::watchdog";
+
+/// How late a keeper may be. The supervisor checks a busy keeper at most once in this time.
 const TOLERANCE: Duration = Duration::from_millis(50);
 
 /// How often a worker is woken while a lock is held whose loss the store can announce. Nothing else shows that such a
 /// message lies unread in its socket.
 const LISTEN_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The watchdog of one `Locks`. Its task ends when this is dropped.
+/// The supervisor of one `Locks`. Its task ends when this is dropped.
 #[derive(Default)]
-pub(crate) struct Watchdog {
+pub(crate) struct Supervisor {
     task: Option<JoinSet<()>>,
     wake: Arc<Notify>,
-    /// When the keeper is expected to run. The watchdog checks `TOLERANCE` later.
+    /// When the keeper is expected to run. The supervisor checks `TOLERANCE` later.
     due: Option<Moment>,
     /// The runtimes of the [`Dependant`]s.
     dependants: Vec<Weak<Handle>>,
@@ -39,16 +42,19 @@ pub(crate) struct Watchdog {
     pub(crate) listens: bool,
 }
 
-impl Watchdog {
-    /// Starts the watchdog, unless it runs or `runtime` needs none.
+impl Supervisor {
+    /// Starts the supervisor, unless it runs or `runtime` needs none.
     pub(super) fn start(driver: &Arc<Driver>, runtime: &Handle) {
-        if !is_needed(runtime) || driver.state().watchdog.task.is_some() {
+        if !is_needed(runtime) || driver.state().supervisor.task.is_some() {
             return;
         }
         let thread = runtime_thread::shared().inspect_err(|error| {
-            tracing::warn!(%error, "cannot start the watchdog's thread; blocking code can stop renewals");
+            tracing::warn!(
+                target: LOG_TARGET, %error,
+                "cannot start the supervisor's thread; blocking code can stop renewals"
+            );
         });
-        let Self { task, wake, .. } = &mut driver.state().watchdog;
+        let Self { task, wake, .. } = &mut driver.state().supervisor;
         let task = task.get_or_insert_default();
         if let Ok(thread) = thread
             && task.is_empty()
@@ -67,7 +73,7 @@ impl Watchdog {
 }
 
 /// Registers the runtime of a task or job that depends on the keeper or on a loss signal. While that task blocks, the
-/// watchdog wakes another worker of the same runtime, which reads the sockets and replaces a stalled keeper.
+/// supervisor wakes another worker of the same runtime, which reads the sockets and replaces a stalled keeper.
 #[derive(Debug)]
 pub(crate) struct Dependant {
     _runtime: Arc<Handle>,
@@ -76,12 +82,12 @@ pub(crate) struct Dependant {
 impl Dependant {
     pub(crate) fn current(driver: &Arc<Driver>) -> Option<Self> {
         let handle = Handle::try_current().ok().filter(is_needed)?;
-        Watchdog::start(driver, &handle);
+        Supervisor::start(driver, &handle);
         let mut state = driver.state();
-        if state.watchdog.due.is_none() || state.watchdog.listens {
-            state.watchdog.expect_keeper(Moment::now());
+        if state.supervisor.due.is_none() || state.supervisor.listens {
+            state.supervisor.expect_keeper(Moment::now());
         }
-        let dependants = &mut state.watchdog.dependants;
+        let dependants = &mut state.supervisor.dependants;
         let known = dependants.iter().filter_map(Weak::upgrade).find(|known| known.id() == handle.id());
         let runtime = known.unwrap_or_else(|| {
             let new = Arc::new(handle);
@@ -104,28 +110,28 @@ async fn watch(driver: Weak<Driver>, wake: Arc<Notify>) {
 }
 
 /// Spawns a [`rescue`] if the keeper is late, or if the reply to a renewal or a loss may lie unread in its socket.
-/// Returns the new [`Watchdog::due`].
+/// Returns the new [`Supervisor::due`].
 fn check(driver: &Arc<Driver>, rescues: &mut Vec<(Id, AbortHandle)>) -> Option<Moment> {
     let (mut state, now) = (driver.state(), Moment::now());
-    if now.saturating_duration_since(state.watchdog.due?) < TOLERANCE {
-        return state.watchdog.due;
+    if now.saturating_duration_since(state.supervisor.due?) < TOLERANCE {
+        return state.supervisor.due;
     }
-    state.watchdog.due = state.keeper_due();
+    state.supervisor.due = state.keeper_due();
     // A keeper has no plan while it works.
-    let keeper_due = state.watchdog.due.unwrap_or(Moment::NEVER);
+    let keeper_due = state.supervisor.due.unwrap_or(Moment::NEVER);
     let late = now.saturating_duration_since(keeper_due);
     let next = if late >= TOLERANCE || state.keeper.is_renewing {
         now.saturating_add(late.min(STALL_TIMEOUT) / 4)
-    } else if state.watchdog.listens && state.schedule.len() > 0 {
+    } else if state.supervisor.listens && state.schedule.len() > 0 {
         now.saturating_add(LISTEN_INTERVAL).saturating_sub(TOLERANCE).min(keeper_due)
     } else {
-        return state.watchdog.due;
+        return state.supervisor.due;
     };
     let of_keeper = state.keeper.task.iter().map(|task| task.runtime.clone()).filter(is_needed);
-    let of_dependants = state.watchdog.dependants.iter().filter_map(Weak::upgrade).map(Arc::unwrap_or_clone);
+    let of_dependants = state.supervisor.dependants.iter().filter_map(Weak::upgrade).map(Arc::unwrap_or_clone);
     let runtimes: Vec<_> = of_keeper.chain(of_dependants).collect();
     let due = (!runtimes.is_empty()).then_some(next);
-    state.watchdog.due = due;
+    state.supervisor.due = due;
     drop(state);
     rescues.retain(|(_, task)| !task.is_finished());
     for runtime in runtimes {
@@ -143,7 +149,7 @@ fn rescue(driver: &Arc<Driver>) {
     let keeper = driver.state().keeper.task.clone();
     match keeper {
         Some(keeper) if keeper.runtime.id() == Handle::current().id() => keeper.move_here(),
-        _ => _ = driver.supervisor().ensure_keeper(),
+        _ => _ = driver.keeper_starter().ensure_keeper(),
     }
 }
 
@@ -158,10 +164,10 @@ mod tests {
     use crate::backend::LossSignal;
     use crate::tests::store::{Step, Store};
 
-    /// Takes the place of the watchdog's task for 15 s of virtual time, in which the default lease is renewed once.
+    /// Takes the place of the supervisor's task for 15 s of virtual time, in which the default lease is renewed once.
     async fn wake_ups(locks: &Locks) -> usize {
         let (runtime, mut count) = (Arc::new(Handle::current()), 0);
-        locks.handle.driver.state().watchdog.dependants.push(Arc::downgrade(&runtime));
+        locks.handle.driver.state().supervisor.dependants.push(Arc::downgrade(&runtime));
         for _ in 0..300 {
             tokio::time::sleep(TOLERANCE).await;
             let mut rescues = Vec::new();
@@ -182,7 +188,7 @@ mod tests {
         for expected in [9..=10, 59..=62] {
             let count = locks.lock("k").unwrap().run(async |_| wake_ups(&locks).await).await.unwrap();
             assert!(expected.contains(&count), "{count}");
-            assert_eq!((wake_ups(&locks).await, locks.handle.driver.state().watchdog.due), (0, None));
+            assert_eq!((wake_ups(&locks).await, locks.handle.driver.state().supervisor.due), (0, None));
             store.set_signal(&LossSignal::new());
         }
     }
