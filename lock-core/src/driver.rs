@@ -199,7 +199,7 @@ impl Driver {
 
     /// Hands the release of a dropped guard to the keeper. Neither blocks nor spawns.
     pub(crate) fn drop_guard(&self, held: &Arc<HeldLease>) {
-        self.release_in_background(held, None);
+        self.release_in_background(held, PlannedEnd::NONE);
     }
 
     /// Like `drop_guard`, after the last job has ended. If the holder had asked for a delayed release and was cancelled
@@ -210,7 +210,7 @@ impl Driver {
         match PlannedEnd::after(delay, self.granted_guarantees(), Moment::now()) {
             Some(end) => self.release_in_background(held, Some(end)),
             None => {
-                held.keep(Some(Moment::now().saturating_add(delay)));
+                held.keep_until(Moment::now().saturating_add(delay));
                 self.reschedule(held);
             }
         }
@@ -226,7 +226,7 @@ impl Driver {
     /// Keeps a lock for a closure of `spawn_blocking`. Returns the id of that job.
     pub(crate) fn add_job(&self, held: &Arc<HeldLease>) -> u64 {
         let id = self.new_id();
-        held.work(|work| work.set_job(id, None));
+        held.work(|work| work.add_job(id));
         self.state().jobs.insert((held.grant.claim.key.clone(), id), Arc::clone(held));
         id
     }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 pub use self::watch::Watch;
 use crate::backend::Grant;
+use crate::driver::lease_state::PlannedEnd;
 use crate::driver::{self, GuardState, HeldLease, KeeperRef, STALL_TIMEOUT, Worker};
 use crate::{
     Advice, Effect, Error, ErrorKind, FencingToken, Lease, LockKey, LossReason, Moment, Release, Remedy, Result, lease,
@@ -294,7 +295,7 @@ impl LockGuard {
         let driver = &self.handle.driver;
         match self.watch.take() {
             Some(Watch { held, .. }) => {
-                driver::release_lease(driver, held, None, driver.options.unavailable_after).await
+                driver::release_lease(driver, held, PlannedEnd::NONE, driver.options.unavailable_after).await
             }
             None => Ok(Release::NotHeld),
         }
@@ -386,7 +387,7 @@ impl LockGuard {
     /// Records that the job of this guard runs on the current thread.
     fn begin_job(&self) {
         if let Some(id) = self.job {
-            self.watched().held.work(|work| work.set_job(id, Some(Worker::current())));
+            self.watched().held.work(|work| work.begin_job(id, Worker::current()));
         }
     }
 

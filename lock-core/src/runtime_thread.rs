@@ -1,7 +1,7 @@
 //! Threads that drive a runtime of their own, so that no code of the program can block them.
 
 use std::sync::{OnceLock, mpsc};
-use std::{io, thread};
+use std::{io, iter, thread};
 
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
@@ -17,7 +17,8 @@ pub(crate) struct RuntimeThread {
 
 impl RuntimeThread {
     pub(crate) fn start(name: &str) -> io::Result<Self> {
-        let ((stop, stopped), (sender, started)) = (oneshot::channel(), mpsc::sync_channel(1));
+        let (stop, stopped) = oneshot::channel();
+        let (sender, started) = mpsc::sync_channel(1);
         // The runtime is built on its own thread, because dropping a runtime inside another runtime panics.
         thread::Builder::new().name(name.to_owned()).spawn(move || {
             match Builder::new_current_thread().enable_all().build() {
@@ -43,16 +44,16 @@ pub(crate) fn shared() -> io::Result<&'static Handle> {
     }
     static FIRST: OnceLock<Box<Entry>> = OnceLock::new();
 
-    let mut next = &FIRST;
-    while let Some(entry) = next.get() {
-        next = &entry.child;
-        if next.get().is_none() && !entry.process.is_inherited() {
-            return Ok(&entry.thread.runtime);
-        }
-    }
+    // Only the last entry can be ours. An earlier one belongs to an ancestor, even if this process has its id again.
+    let free_slot = match iter::successors(FIRST.get(), |entry| entry.child.get()).last() {
+        None => &FIRST,
+        Some(ancestor) if ancestor.process.is_inherited() => &ancestor.child,
+        Some(ours) => return Ok(&ours.thread.runtime),
+    };
     let thread = RuntimeThread::start("hasp-supervisor")?;
     let entry = Box::new(Entry { process: Process::current(), thread, child: OnceLock::new() });
-    Ok(&next.get_or_init(|| entry).thread.runtime)
+    // If another thread of this process has filled the slot meanwhile, its entry stays, and the new thread ends.
+    Ok(&free_slot.get_or_init(|| entry).thread.runtime)
 }
 
 /// Returns the error for a thread that the operating system has refused.

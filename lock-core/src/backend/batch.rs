@@ -80,22 +80,23 @@ impl<C, A> Batches<C, A> {
         C: Default,
     {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(batch) = open.iter().find(|(other, _)| *other == runtime).and_then(|(_, batch)| batch.upgrade())
+        if let Some(batch) =
+            open.iter().find(|latest| latest.runtime == runtime).and_then(|latest| latest.batch.upgrade())
             && let State::Open { calls, count, size } = &mut *batch.state()
             && *count < CALLS
             && size.saturating_add(bytes) <= MAX_BYTES
         {
             add(calls);
             (*count, *size) = (*count + 1, *size + bytes);
-            return Member { batch: Arc::clone(&batch), at: *count - 1, is_closed: false };
+            return Member { batch: Arc::clone(&batch), index: *count - 1, is_closed: false };
         }
         let mut calls = C::default();
         add(&mut calls);
         let state = Mutex::new(State::Open { calls, count: 1, size: bytes });
         let batch = Arc::new(Batch { state, closed: Notify::new() });
-        open.retain(|(other, batch)| *other != runtime && batch.strong_count() > 0);
-        open.push((runtime, Arc::downgrade(&batch)));
-        Member { batch, at: 0, is_closed: false }
+        open.retain(|latest| latest.runtime != runtime && latest.batch.strong_count() > 0);
+        open.push(Latest { runtime, batch: Arc::downgrade(&batch) });
+        Member { batch, index: 0, is_closed: false }
     }
 }
 
@@ -170,7 +171,7 @@ impl<C: Default + Send, A: Clone + Send + Sync + 'static> Running<'_, C, A> {
         }
         let runtime = Handle::current().id();
         // `turn` is dropped at the end of this block. Otherwise it could reserve a turn during the whole request.
-        let (request, at) = {
+        let (request, index) = {
             let mut turn = pin!(turn);
             loop {
                 let mut member = self.batches.join(runtime, bytes, &add);
@@ -180,20 +181,20 @@ impl<C: Default + Send, A: Clone + Send + Sync + 'static> Running<'_, C, A> {
                     request = member.batch.until_closed() => {
                         member.is_closed = true;
                         let Some(request) = request else { continue };
-                        break (request, member.at);
+                        break (request, member.index);
                     }
                     turn = &mut turn => {
                         // The keeper may have taken the call over, on another runtime.
                         let may_send = Handle::current().id() == runtime;
                         match member.batch.close(turn, may_send.then_some(send)) {
-                            Ok(request) => break (request, member.at),
-                            Err(turn) => return turn.map(Outcome::Alone),
+                            Closed::Sent(request) => break (request, member.index),
+                            Closed::Alone(turn) => return turn.map(Outcome::Alone),
                         }
                     }
                 }
             }
         };
-        Ok(Outcome::Answered(request.await[at].clone()))
+        Ok(Outcome::Answered(request.await[index].clone()))
     }
 }
 
@@ -203,7 +204,11 @@ impl<C, A> Drop for Running<'_, C, A> {
     }
 }
 
-type Latest<C, A> = (runtime::Id, Weak<Batch<C, A>>);
+/// The latest batch of one runtime.
+struct Latest<C, A> {
+    runtime: runtime::Id,
+    batch: Weak<Batch<C, A>>,
+}
 
 type Request<A> = Shared<BoxFuture<'static, Arc<[A]>>>;
 
@@ -224,14 +229,18 @@ enum State<C, A> {
     Dissolved,
 }
 
+/// What becomes of a member that closes its batch.
+enum Closed<A, T, E> {
+    /// It shares this request.
+    Sent(Request<A>),
+    /// It was not sent, and gets its turn or the error of its turn back.
+    Alone(Result<T, E>),
+}
+
 impl<C, A> Batch<C, A> {
-    /// Returns the request of the batch, or returns the turn if the member must be sent alone. A member whose turn has
-    /// failed still gets its answer if another member has just sent the batch.
-    fn close<T, E, F>(
-        &self,
-        turn: Result<T, E>,
-        send: Option<impl FnOnce(C, T) -> F>,
-    ) -> Result<Request<A>, Result<T, E>>
+    /// Sends or dissolves the batch. `send` is `None` if this member may not send it. A member whose turn has failed
+    /// still gets its answer if another member has just sent the batch.
+    fn close<T, E, F>(&self, turn: Result<T, E>, send: Option<impl FnOnce(C, T) -> F>) -> Closed<A, T, E>
     where
         A: 'static,
         F: Future<Output = Vec<A>> + Send + 'static,
@@ -242,10 +251,10 @@ impl<C, A> Batch<C, A> {
             (State::Open { calls, count: 2.., .. }, Ok(turn), Some(send)) => {
                 send(calls, turn).map(Arc::from).boxed().shared()
             }
-            (State::Open { .. } | State::Dissolved, turn, _) => return Err(turn),
+            (State::Open { .. } | State::Dissolved, turn, _) => return Closed::Alone(turn),
         };
         *state = State::Sent(request.clone());
-        Ok(request)
+        Closed::Sent(request)
     }
 
     /// Returns `None` if the batch is dissolved.
@@ -273,7 +282,8 @@ impl<C, A> Batch<C, A> {
 /// The place of a call in a batch.
 struct Member<C, A> {
     batch: Arc<Batch<C, A>>,
-    at: usize,
+    /// The index of its call, and so of its answer.
+    index: usize,
     /// Whether another member has closed the batch, and so wakes the others.
     is_closed: bool,
 }

@@ -104,7 +104,9 @@ impl RequestLimit {
         let limit = timeout_for(delay);
         tracing::debug!(?delay, ?limit, "the store is slow, so requests wait longer");
         match &mut *self.growth() {
-            Some(more) if more.limit > limit && more.since.elapsed() < more.lasts_at_least => more.lasts = GROWTH_TTL,
+            Some(longer) if longer.limit > limit && longer.since.elapsed() < longer.lasts_at_least => {
+                longer.lasts = GROWTH_TTL;
+            }
             growth => {
                 *growth = Some(Growth { limit, since: Instant::now(), lasts: GROWTH_TTL, lasts_at_least: limit });
                 self.0.has_grown.store(true, Ordering::Relaxed);
@@ -174,7 +176,10 @@ impl fmt::Debug for RequestLimit {
 
 /// Returns a timeout that suffices for two round trips of `delay`. It is in whole seconds, because errors show it.
 fn timeout_for(delay: Duration) -> Duration {
-    Duration::from_secs((delay * 2 + Duration::from_millis(1_500)).as_secs()).min(MAX_TIMEOUT)
+    /// At least half a second of it is left after rounding down.
+    const MARGIN: Duration = Duration::from_millis(1_500);
+
+    Duration::from_secs((delay * 2 + MARGIN).as_secs()).min(MAX_TIMEOUT)
 }
 
 pin_project! {

@@ -200,9 +200,9 @@ impl Pace {
         let jitter = 0.75 + fastrand::f64() / 4.0;
         let due_unproven = began.saturating_add(FLOOR.mul_f64(jitter));
         // One millisecond more, because the entry still exists during its last millisecond.
-        let remaining = remaining.map(|remaining| began.saturating_add(remaining + Duration::from_millis(1)));
+        let entry_ends_at = remaining.map(|remaining| began.saturating_add(remaining + Duration::from_millis(1)));
         let due = began.saturating_add(self.idle_interval.mul_f64(jitter));
-        let due = remaining.map_or(due, |remaining| due.min(remaining));
+        let due = entry_ends_at.map_or(due, |end| due.min(end));
         loop {
             let until = source.proven_until().map_or(due_unproven, |until| until.max(due_unproven)).min(due);
             if until.remaining().is_zero() {

@@ -86,7 +86,8 @@ impl<'a> Acquisition<'a> {
             Some(_) => driver.queue.bypass(request.key),
         };
         let mut acquisition = Self::new(driver, in_flight, request, entry);
-        acquisition.has_waited = timeouts.arrived.is_some() && acquisition.entry().was_ever_answered();
+        let was_behind_other_tasks = timeouts.arrived.is_some();
+        acquisition.has_waited = was_behind_other_tasks && acquisition.entry().was_ever_answered();
         let held = acquisition.wait(timeouts).await;
         held.map_err(|error| acquisition.with_effect(error).after_wait(acquisition.has_waited))
     }
@@ -186,7 +187,8 @@ impl<'a> Acquisition<'a> {
             self.stop = Stop::new();
             let outage = self.entry_mut().note_failure(since, &error);
             // Boxed, so that this rare case does not enlarge the future of every acquisition.
-            if !Box::pin(pause(self.driver, &outage, timeouts, &mut backoff)).await
+            let has_time_left = Box::pin(pause(self.driver, &outage, timeouts, &mut backoff)).await;
+            if !has_time_left
                 && let Some(cause) = timeouts.cause(self.driver, self.entry().outage(), Delay::Outage(outage))
             {
                 return Err(timeouts.error(self.driver, &self.claim.key, self.claim.mode, &cause));
@@ -311,6 +313,8 @@ impl<'a> Acquisition<'a> {
 
     /// Turns a grant into a held lease. Fails if a shutdown has begun, if the caller passed an owner to a
     /// backend that is not re-entrant, or if the deadline has passed. In the last case, `wait` tries again.
+    ///
+    /// `wanted_at` is `None` after a single attempt, which has wanted the lock only since its request.
     fn accept_grant(&mut self, grant: Grant, wanted_at: Option<Moment>) -> Result<Arc<HeldLease>> {
         let ttl = self.claim.lease.ttl().min(grant.ttl);
         if self.driver.closing.is_raised() {
@@ -332,8 +336,8 @@ impl<'a> Acquisition<'a> {
         }
         let entry = self.entry.take().expect("the entry is kept until the lease takes it");
         let uncertain = std::mem::take(&mut self.uncertain);
-        let wait = wanted_at.unwrap_or(grant.sent_at)..now;
-        let held = HeldLease::new(self.driver, grant, wait, entry, uncertain);
+        let wanted_at = wanted_at.unwrap_or(grant.sent_at);
+        let held = HeldLease::new(self.driver, grant, wanted_at, now, entry, uncertain);
         self.driver.track(&held, now);
         Ok(held)
     }

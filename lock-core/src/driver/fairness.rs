@@ -69,9 +69,16 @@ pub(super) struct Contest {
     period_began_at: Moment,
     /// How long the request for the last grant has taken.
     round_trip: Duration,
-    /// When the last rest began, and its length.
-    rest: Option<(Moment, Duration)>,
+    /// The last rest, even if it is over.
+    rest: Option<Rest>,
     should_step_back: bool,
+}
+
+/// A time in which the client does not step back.
+#[derive(Clone, Copy, Debug)]
+struct Rest {
+    since: Moment,
+    length: Duration,
 }
 
 /// The time that a step back may take. No task should give up on a lock that stays free, so it is at most half of the
@@ -98,7 +105,8 @@ impl Fairness {
     /// Records a release. The client has wanted the lock since `wanted_at`, and got it at `granted_at`.
     pub(super) fn note_release(&self, grant: &Grant, wanted_at: Moment, granted_at: Moment, fencing: Fencing) {
         let reported = grant.waiters.get().copied();
-        if reported.is_none() && !self.has_contests.load(Ordering::Relaxed) || !grant.claim.mode.is_exclusive() {
+        let is_uncontested = reported.is_none() && !self.has_contests.load(Ordering::Relaxed);
+        if is_uncontested || !grant.claim.mode.is_exclusive() {
             return;
         }
         let now = Moment::now();
@@ -118,7 +126,7 @@ impl Fairness {
         let period_began_at = known.unwrap_or(reading);
         let is_due = wanted_at < period_began_at || now < period_began_at.saturating_add(SKEW);
         let rest = last.and_then(|last| last.rest);
-        let is_resting = rest.is_some_and(|(since, length)| now < since.saturating_add(length));
+        let is_resting = rest.is_some_and(|rest| now < rest.since.saturating_add(rest.length));
         let contest = Contest {
             waiters,
             waiters_seen_at,
@@ -150,8 +158,8 @@ impl Fairness {
         if contest.waiters.are_assumed
             && let Some(Contest { rest, .. }) = self.state(Moment::now()).contests.get_mut(key)
         {
-            let longer = rest.map_or(PERIOD / 2, |(_, length)| LONGEST_REST.min(length * 2));
-            *rest = if stop.is_waiting() { None } else { unwanted_at.map(|at| (at, longer)).or(*rest) };
+            let length = rest.map_or(PERIOD / 2, |last| LONGEST_REST.min(last.length * 2));
+            *rest = if stop.is_waiting() { None } else { unwanted_at.map(|since| Rest { since, length }).or(*rest) };
         }
         let is_without_break = stop.is_waiting() || arrived_at < contest.released_at.saturating_add(contest.gap());
         unwanted_at.unwrap_or(if is_without_break { contest.released_at } else { arrived_at })
@@ -182,7 +190,10 @@ impl Contest {
         key: &LockKey,
         may_re_enter: bool,
     ) -> Option<(StepBack, Allowance)> {
-        let has_messages = self.should_step_back.then(|| backend.guarantees().wake_up == WakeUp::Push)?;
+        if !self.should_step_back {
+            return None;
+        }
+        let has_messages = backend.guarantees().wake_up == WakeUp::Push;
         // Without messages the client polls, which costs many requests, and no release counts it as a waiter.
         let ends_at = if has_messages { Moment::NEVER } else { Moment::now().saturating_add(PERIOD / 2) };
         let allowance = Allowance { ends_at: watch::Sender::new(ends_at), round_trip: self.round_trip };

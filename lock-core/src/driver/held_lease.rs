@@ -1,7 +1,6 @@
 //! A held lease as its holder sees it: how long the holder may act, and which requests are in flight. No I/O.
 
 use std::num::NonZeroU32;
-use std::ops::Range;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
@@ -55,12 +54,21 @@ struct HeldState {
     releases: u8,
 }
 
+/// Where a lease is in the schedule, and when the keeper has to handle it next.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Tracked {
+    pub(super) bucket: NonZeroU32,
+    /// `None` if the lease has ended.
+    pub(super) due: Option<Moment>,
+}
+
 impl HeldLease {
     /// Creates the lease of `grant`, which takes over the `entry` in the local queue.
     pub(crate) fn new(
         driver: &Arc<Driver>,
         grant: Grant,
-        Range { start: wanted_at, end: granted_at }: Range<Moment>,
+        wanted_at: Moment,
+        granted_at: Moment,
         entry: QueueEntry,
         uncertain: bool,
     ) -> Arc<Self> {
@@ -158,9 +166,14 @@ impl HeldLease {
         self.state().lease.planned_end()
     }
 
-    /// Renews the lease from now on, and ends it at `until`.
-    pub(crate) fn keep(&self, until: Option<Moment>) {
-        self.with(|state, _| state.lease.keep(until));
+    /// Renews the lease from now on, until it is released.
+    pub(crate) fn keep_until_released(&self) {
+        self.with(|state, _| state.lease.keep(None));
+    }
+
+    /// Renews the lease from now on, and ends it at `end`.
+    pub(crate) fn keep_until(&self, end: Moment) {
+        self.with(|state, _| state.lease.keep(Some(end)));
     }
 
     /// Lets `max_hold` count from now, unless the lease has ended.
@@ -317,10 +330,10 @@ impl HeldLease {
         self.state().bucket = bucket;
     }
 
-    /// If the lease is in the schedule, returns its bucket and its due time. A lease that has ended has no due time.
-    pub(super) fn tracked(&self, now: Moment) -> Option<(NonZeroU32, Option<Moment>)> {
+    /// Returns `None` if the lease is not in the schedule.
+    pub(super) fn tracked(&self, now: Moment) -> Option<Tracked> {
         let state = self.state();
-        Some((state.bucket?, state.lease.next_due(now)))
+        Some(Tracked { bucket: state.bucket?, due: state.lease.next_due(now) })
     }
 
     /// Applies a loss that is due by now, and then `change`. After unlocking the mutex, it wakes the waiting tasks and
@@ -335,7 +348,11 @@ impl HeldLease {
         let signalled = self.grant.loss.as_ref().is_some_and(LossSignal::is_fired);
         let mut state = self.state();
         let (phase, deadline, was_renewing) = (state.lease.phase(), state.lease.deadline(), state.lease.is_renewing());
-        state.lease.expire(signalled, now);
+        if signalled {
+            state.lease.apply(Event::Lose(LossReason::NotHeld));
+        } else {
+            state.lease.expire(now);
+        }
         let answer = change(&mut state);
         let lease = &state.lease;
         let changed = lease.phase() != phase || lease.deadline() < deadline || (was_renewing && !lease.is_renewing());

@@ -35,7 +35,9 @@ const LINGER: Duration = Duration::from_secs(1);
 /// A keeper. It counts as running until it is dropped with its task.
 pub(super) struct KeeperTask {
     driver: Arc<Driver>,
+    /// Distinguishes this keeper from earlier and later ones of its `Locks`.
     number: u64,
+    /// One permit for each release in flight.
     releases: Arc<Semaphore>,
     /// Counts the batches of renewals in flight: each holds a clone of this `Arc`.
     renewals: Arc<()>,
@@ -46,12 +48,17 @@ pub(super) struct KeeperTask {
 struct DueWork {
     leases: Vec<Arc<HeldLease>>,
     early: Early,
-    /// Each release takes its semaphore permit here, because the keeper may take more work before it first polls a
-    /// call.
-    pending_releases: Vec<(u64, PendingRelease, OwnedSemaphorePermit)>,
+    pending_releases: Vec<DueRelease>,
     orphaned_calls: Vec<(u64, OrphanFuture)>,
     loss_signals: Vec<Arc<HeldLease>>,
     close: Option<CloseCall>,
+}
+
+struct DueRelease {
+    id: u64,
+    pending: PendingRelease,
+    /// Taken together with the work, because the keeper may take more work before it first polls a call.
+    permit: OwnedSemaphorePermit,
 }
 
 enum NextStep {
@@ -142,7 +149,7 @@ impl KeeperTask {
         work.loss_signals = state.unwatched_signals.split_off(state.unwatched_signals.len().saturating_sub(BATCH));
         while let Ok(permit) = Arc::clone(&self.releases).try_acquire_owned() {
             let Some((id, pending)) = state.pending_releases.take_due(now) else { break };
-            work.pending_releases.push((id, pending, permit));
+            work.pending_releases.push(DueRelease { id, pending, permit });
         }
         if let Some(first) = state.schedule.due(now).next() {
             // The first lease's ttl only selects the candidates. `begin_renewal` checks each against its own ttl.
@@ -165,21 +172,24 @@ impl KeeperTask {
             let batch = RenewalBatch { driver: Arc::clone(driver), leases, _in_flight: Arc::clone(&self.renewals) };
             Box::pin(batch.renew())
         };
-        let mut due = Vec::new();
+        let mut together = Vec::new();
         for held in &work.leases {
-            match held.begin_renewal(now, work.early) {
-                Some((id, ttl)) if held.grant.is_renewed_alone => calls.push(renew(vec![(Arc::clone(held), id, ttl)])),
-                Some((id, ttl)) => due.push((Arc::clone(held), id, ttl)),
-                None => {
-                    driver.finish_if_lost(held);
-                }
+            let Some((id, ttl)) = held.begin_renewal(now, work.early) else {
+                driver.finish_if_lost(held);
+                continue;
+            };
+            let lease = RenewingLease { held: Arc::clone(held), id, ttl };
+            if held.grant.is_renewed_alone {
+                calls.push(renew(vec![lease]));
+            } else {
+                together.push(lease);
             }
         }
         driver.reschedule_all(&work.leases, now);
-        if !due.is_empty() {
-            calls.push(renew(due));
+        if !together.is_empty() {
+            calls.push(renew(together));
         }
-        for (id, pending, permit) in work.pending_releases {
+        for DueRelease { id, pending, permit } in work.pending_releases {
             let (attempt, driver) = (self.attempt(id), Arc::clone(driver));
             calls.push(Box::pin(async move {
                 let _permit = permit;
@@ -230,7 +240,7 @@ impl KeeperTask {
     }
 
     fn attempt(&self, id: u64) -> ReleaseAttempt {
-        ReleaseAttempt { driver: Arc::clone(&self.driver), number: self.number, id, outcome: Outcome::Interrupted }
+        ReleaseAttempt { driver: Arc::clone(&self.driver), keeper: self.number, id, outcome: Outcome::Interrupted }
     }
 
     #[cfg(test)]
@@ -268,19 +278,26 @@ impl Drop for KeeperTask {
 /// Renewals in flight that share one call of the backend.
 struct RenewalBatch {
     driver: Arc<Driver>,
-    leases: Vec<(Arc<HeldLease>, RenewalId, Duration)>,
+    leases: Vec<RenewingLease>,
     _in_flight: Arc<()>,
+}
+
+/// A lease, and the renewal that it has in flight.
+struct RenewingLease {
+    held: Arc<HeldLease>,
+    id: RenewalId,
+    ttl: Duration,
 }
 
 impl RenewalBatch {
     async fn renew(mut self) {
         // If this keeper was replaced in the meantime, send nothing: a release may have been sent since.
-        self.leases.retain(|(held, id, _)| held.is_renewed_by(*id));
+        self.leases.retain(|lease| lease.held.is_renewed_by(lease.id));
         if self.leases.is_empty() {
             return;
         }
         let answers = {
-            let batch: Vec<_> = self.leases.iter().map(|(held, _, ttl)| held.renewal(*ttl)).collect();
+            let batch: Vec<_> = self.leases.iter().map(|lease| lease.held.renewal(lease.ttl)).collect();
             self.driver.backend.renew(&batch).await
         };
         self.driver.note_progress();
@@ -293,7 +310,7 @@ impl RenewalBatch {
         let (now, _blocks_shutdown) = (Moment::now(), InFlight::of(&driver));
         answers.resize_with(self.leases.len(), || Err(unanswered(&driver)));
         let mut ended = Vec::with_capacity(self.leases.len());
-        while let Some(((held, id, _), answer)) = self.leases.pop().zip(answers.pop()) {
+        while let Some((RenewingLease { held, id, .. }, answer)) = self.leases.pop().zip(answers.pop()) {
             // A log or a recorder of metrics may panic. That must not affect the other leases.
             drop(catch_unwind(AssertUnwindSafe(|| end_renewal(&driver, &held, id, &answer, now))));
             ended.push(held);

@@ -16,15 +16,14 @@ pub(crate) struct LeaseState {
     phase: Phase,
     /// Why the work should stop. Jobs that outlive their guard see a release, however the lease ends later.
     pub(crate) loss_for_work: Option<LossReason>,
-    /// The instant until which the holder may act, unless `ends_at` is earlier.
+    /// The instant until which the holder may act, unless the `cutoff` is earlier.
     deadline: Moment,
     /// Until when the store keeps the entry: by its last answer, or by a later extension that may have been applied.
     /// Later than `deadline` after the lease was shortened.
     kept_until: Moment,
     /// When the request that led to `kept_until` was sent.
     answered_at: Moment,
-    /// When the lease ends although it could be renewed: by `max_hold`, or by a release that was planned for later.
-    ends_at: Option<(Moment, LossReason)>,
+    cutoff: Option<Cutoff>,
     /// The ttl that the holder wants. The store may give less.
     ttl: Duration,
     /// The longest ttl that was sent to the store. A renewal is never shorter, because a delayed shorter request could
@@ -38,6 +37,13 @@ pub(crate) struct LeaseState {
     renewing: bool,
     pub(crate) work: Work,
     rare: Option<Box<Rare>>,
+}
+
+/// The end of a lease that could still be renewed: by `max_hold`, or by a release that was planned for later.
+#[derive(Clone, Copy, Debug)]
+struct Cutoff {
+    at: Moment,
+    reason: LossReason,
 }
 
 /// What becomes of the entry of a lost lease.
@@ -81,6 +87,9 @@ pub(crate) struct PlannedEnd {
 }
 
 impl PlannedEnd {
+    /// The lock is released at once.
+    pub(crate) const NONE: Option<Self> = None;
+
     /// The end after `delay`, if the store can keep a lock for that time.
     pub(crate) fn after(delay: Duration, guarantees: &Guarantees, now: Moment) -> Option<Self> {
         let (at, min_ttl) = (now.saturating_add(delay), guarantees.min_ttl);
@@ -164,7 +173,9 @@ impl LeaseState {
             deadline: lease::deadline(grant.sent_at, given),
             kept_until: lease::deadline(grant.sent_at, grant.ttl),
             answered_at: grant.sent_at,
-            ends_at: max_hold.and_then(|limit| Some((now.checked_add(limit)?, LossReason::MaxHold))),
+            cutoff: max_hold
+                .and_then(|limit| now.checked_add(limit))
+                .map(|at| Cutoff { at, reason: LossReason::MaxHold }),
             ttl,
             longest: ttl,
             renewed: grant.claim.lease.is_renewed(),
@@ -177,7 +188,7 @@ impl LeaseState {
     }
 
     pub(crate) fn deadline(&self) -> Moment {
-        self.ends_at.map_or(self.deadline, |(end, _)| end.min(self.deadline))
+        self.cutoff.map_or(self.deadline, |cutoff| cutoff.at.min(self.deadline))
     }
 
     /// The phase as of the last [`expire`](Self::expire).
@@ -194,11 +205,9 @@ impl LeaseState {
     }
 
     /// Ends the lease if it is over by `now`.
-    pub(crate) fn expire(&mut self, signalled: bool, now: Moment) {
-        if signalled {
-            self.apply(Event::Lose(LossReason::NotHeld));
-        } else if let Some((_, reason)) = self.ends_at.filter(|(end, _)| *end <= now) {
-            self.apply(Event::Lose(reason));
+    pub(crate) fn expire(&mut self, now: Moment) {
+        if let Some(cutoff) = self.cutoff.filter(|cutoff| cutoff.at <= now) {
+            self.apply(Event::Lose(cutoff.reason));
         } else if self.deadline <= now {
             self.apply(Event::Lose(LossReason::Expired));
         }
@@ -250,13 +259,13 @@ impl LeaseState {
     /// and the keeper releases the lock.
     pub(crate) fn keep(&mut self, until: Option<Moment>) {
         self.renewed = true;
-        self.ends_at = until.map(|end| (end, LossReason::Released));
+        self.cutoff = until.map(|at| Cutoff { at, reason: LossReason::Released });
     }
 
     /// Moves the end that `max_hold` has set, unless the lease has ended.
     pub(crate) fn move_end(&mut self, ends_at: Option<Moment>) {
         if self.phase == Phase::Held {
-            self.ends_at = ends_at.map(|end| (end, LossReason::MaxHold));
+            self.cutoff = ends_at.map(|at| Cutoff { at, reason: LossReason::MaxHold });
         }
     }
 
@@ -303,12 +312,13 @@ impl LeaseState {
             self.apply(Event::BeginGrace { until: now.saturating_add(grace) });
             return None;
         }
-        Some(self.clean_up(match reason {
+        let entry_outlives_lease = match reason {
             LossReason::NotHeld => false,
             _ if self.work.is_running() => has_sessions,
             LossReason::Expired => has_sessions || self.deadline < self.kept_until,
             LossReason::MaxHold | LossReason::ShutDown | LossReason::Released => true,
-        }))
+        };
+        Some(self.clean_up(entry_outlives_lease))
     }
 
     fn clean_up(&mut self, entry_outlives_lease: bool) -> Cleanup {
@@ -369,12 +379,14 @@ impl LeaseState {
     pub(crate) fn end_renewal(&mut self, id: RenewalId, answer: &Result<Renewal>, now: Moment) -> EndedRenewal {
         let (is_held, ttl) = (self.phase.loss().is_none(), self.ttl);
         let margin = is_held.then(|| self.margin(now));
-        let ended = self.is_renewed_by(id).then(|| self.ttl_in_flight());
-        self.renewing &= ended.is_none();
-        if let Some(ttl) = ended
-            && answer.as_ref().err().is_none_or(|error| error.effect() == Effect::Unknown)
-        {
-            self.note_sent(ttl, now);
+        // False for the renewal of a keeper that was replaced.
+        let is_current = self.is_renewed_by(id);
+        if is_current {
+            self.renewing = false;
+            let was_not_applied = answer.as_ref().is_err_and(|error| error.effect() == Effect::None);
+            if !was_not_applied {
+                self.note_sent(self.ttl_in_flight(), now);
+            }
         }
         if answer.as_ref().is_ok_and(|renewal| self.predates_extension(id, renewal)) {
             self.send_extensions_again(id);
@@ -383,19 +395,19 @@ impl LeaseState {
         if let Some(rare) = &mut self.rare {
             answered.extend(rare.extensions.extract_if(.., |extension| extension.sent_with == Some(id)));
         }
-        let extended = answered.iter().rfind(|extension| !extension.replaced).map(|extension| extension.ttl);
+        let extended_ttl = answered.iter().rfind(|extension| !extension.replaced).map(|extension| extension.ttl);
         let mut cleanup = Cleanup::NotNeeded;
         match answer {
             _ if !is_held && self.work.is_running() => self.note_answer_in_grace(answer, now),
             _ if !is_held => cleanup = self.clean_up(answer.is_ok() || self.deadline < self.kept_until),
-            Ok(renewal) if ended.is_none() && renewal.sent_at < self.answered_at => self.apply_overtaken(renewal, now),
-            Ok(renewal) => self.restart(*renewal, extended, now),
+            Ok(renewal) if !is_current && renewal.sent_at < self.answered_at => self.apply_overtaken(renewal, now),
+            Ok(renewal) => self.restart(*renewal, extended_ttl, now),
             Err(error) => {
                 let backoff = self.take_failure().map(|failure| failure.backoff);
                 let mut backoff = backoff.unwrap_or_else(|| Backoff::of_renewal(self.given()));
                 if error.kind() == ErrorKind::Lost {
                     self.apply(Event::Lose(LossReason::NotHeld));
-                } else if ended.is_some() {
+                } else if is_current {
                     self.renew_at = now.saturating_add(backoff.pause());
                 }
                 self.rare().failure = Some(Failure { error: error.clone(), backoff });
@@ -456,17 +468,17 @@ impl LeaseState {
             self.renew_at = now;
         } else {
             self.deadline = self.deadline.min(lease::deadline(self.answered_at, overtaken.ttl));
-            self.expire(false, now);
+            self.expire(now);
         }
     }
 
     /// Handles the store's answer to a renewal. The granted ttl counts from the request and replaces the earlier
     /// answer, even if it is shorter. Apart from that, only an extension can make the deadline earlier. The deadline of
     /// a fixed lease also becomes later only by an extension.
-    fn restart(&mut self, renewal: Renewal, extended: Option<Duration>, now: Moment) {
-        self.ttl = extended.unwrap_or(self.ttl);
+    fn restart(&mut self, renewal: Renewal, extended_ttl: Option<Duration>, now: Moment) {
+        self.ttl = extended_ttl.unwrap_or(self.ttl);
         let asked = lease::deadline(renewal.sent_at, self.ttl);
-        let asked = match extended {
+        let asked = match extended_ttl {
             Some(_) => asked,
             None if self.renewed => asked.max(self.deadline),
             None => self.deadline,
@@ -478,7 +490,7 @@ impl LeaseState {
             // Free the memory, because an outage makes every lease allocate it.
             drop(self.rare.take_if(|rare| rare.extensions.is_empty()));
         }
-        self.expire(false, now);
+        self.expire(now);
     }
 
     /// Records until when the store keeps the entry, and plans the next renewal.

@@ -46,19 +46,26 @@ enum Target {
     Claim(Claim),
 }
 
+/// Whether the store has answered an attempt. An error other than `Unavailable` is an answer too.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reply {
+    Received,
+    Missing,
+}
+
 impl PendingRelease {
     pub(super) fn of_lease(held: &Arc<HeldLease>) -> Self {
-        Self::new(Target::Lease(Arc::clone(held)), held.longest_ttl(), held.uncertain)
+        Self { uncertain: held.uncertain, ..Self::new(Target::Lease(Arc::clone(held)), held.longest_ttl()) }
     }
 
     pub(super) fn of_grant(grant: Grant, uncertain: bool) -> Self {
         let ttl = grant.claim.lease.ttl().max(grant.ttl);
-        Self::new(Target::Grant(Box::new(grant)), ttl, uncertain)
+        Self { uncertain, ..Self::new(Target::Grant(Box::new(grant)), ttl) }
     }
 
     pub(super) fn of_claim(claim: Claim) -> Self {
         let ttl = claim.lease.ttl();
-        Self::new(Target::Claim(claim), ttl, true)
+        Self { uncertain: true, ..Self::new(Target::Claim(claim), ttl) }
     }
 
     /// Reports the result of a release, and returns what is still pending.
@@ -75,11 +82,11 @@ impl PendingRelease {
         }
     }
 
-    fn new(target: Target, ttl: Duration, uncertain: bool) -> Self {
+    fn new(target: Target, ttl: Duration) -> Self {
         let now = Moment::now();
         Self {
             target,
-            uncertain,
+            uncertain: false,
             undone: false,
             until: now.saturating_add(ttl),
             due: now,
@@ -127,13 +134,14 @@ impl PendingRelease {
                     return Some(self.after(planned_end));
                 }
             }
+            // A claim without a grant needs only the abandon.
             None => {}
         }
         match driver.backend.abandon(self.claim()).await {
             Ok(Undone::Settled) => None,
             Ok(Undone::MayStillLand) => {
                 self.undone = true;
-                self.retry_later(driver, true, "an earlier request may still be applied")
+                self.retry_later(driver, Reply::Received, "an earlier request may still be applied")
             }
             Err(error) => self.retry_after(driver, &error),
         }
@@ -141,16 +149,17 @@ impl PendingRelease {
 
     fn retry_after(self, driver: &Driver, error: &Error) -> Option<Self> {
         driver.report.store_failed(error);
-        self.retry_later(driver, error.kind() != ErrorKind::Unavailable, &error.to_string())
+        let reply = if error.kind() == ErrorKind::Unavailable { Reply::Missing } else { Reply::Received };
+        self.retry_later(driver, reply, &error.to_string())
     }
 
     /// Returns the same release, due after a pause, or `None` if its ttl has passed. On a store with sessions, an entry
     /// can outlive its ttl. So there the retries go on until the store answers, even if only with an error.
-    fn retry_later(mut self, driver: &Driver, is_answered: bool, why: &str) -> Option<Self> {
+    fn retry_later(mut self, driver: &Driver, reply: Reply, why: &str) -> Option<Self> {
         let now = Moment::now();
         let next = now.saturating_add(self.backoff.pause());
         // During a shutdown the retries may end with the ttl, because the shutdown ends the session.
-        if driver.has_sessions() && !is_answered && !driver.closing.is_raised() {
+        if driver.has_sessions() && reply == Reply::Missing && !driver.closing.is_raised() {
             self.due = next;
             return Some(self);
         }
@@ -200,7 +209,8 @@ impl PendingRelease {
 pub(super) struct ReleaseAttempt {
     pub(super) driver: Arc<Driver>,
     /// The number of the keeper that sends it.
-    pub(super) number: u64,
+    pub(super) keeper: u64,
+    /// The id of the release in [`PendingReleases`].
     pub(super) id: u64,
     pub(super) outcome: Outcome,
 }
@@ -226,13 +236,13 @@ impl Drop for ReleaseAttempt {
             // A late call may have acquired something after the next keeper had already sent its release.
             Outcome::Unsettled(late) if state.pending_releases.get(self.id).is_none() => Some(*late),
             // Another keeper has taken it over.
-            _ if !state.keeper.is_current(self.number) => return,
+            _ if !state.keeper.is_current(self.keeper) => return,
             Outcome::Unsettled(left) => Some(*left),
             Outcome::Interrupted => state
                 .pending_releases
                 .get(self.id)
                 .cloned()
-                .and_then(|pending| pending.retry_later(&self.driver, false, "the call was interrupted")),
+                .and_then(|pending| pending.retry_later(&self.driver, Reply::Missing, "the call was interrupted")),
         };
         let sent = state.pending_releases.remove(self.id);
         if let Some(mut pending) = left {

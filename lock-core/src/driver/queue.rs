@@ -37,7 +37,7 @@ impl LocalQueue {
         let mut by_key = self.by_key();
         let queue = by_key.entry(key.clone()).or_default();
         if queue.is_open(mode) {
-            return Ok(self.enter(queue, key, Contender::new(mode, true)));
+            return Ok(self.enter(queue, key, Contender::with_turn(mode)));
         }
         let waiter = Arc::new(WaiterState { mode, gives_up_at, ..WaiterState::default() });
         let ticket = self.next_ticket.fetch_add(1, Ordering::Relaxed);
@@ -67,7 +67,7 @@ impl LocalQueue {
 
     /// Returns a writer's entry that never waits for a turn.
     pub(super) fn bypass(self: &Arc<Self>, key: &LockKey) -> QueueEntry {
-        self.enter(self.by_key().entry(key.clone()).or_default(), key, Contender::new(Mode::Exclusive, false))
+        self.enter(self.by_key().entry(key.clone()).or_default(), key, Contender::without_turn(Mode::Exclusive))
     }
 
     /// Returns an entry for one attempt, with a turn if one is free. Fails with the holders if this process holds or
@@ -78,7 +78,7 @@ impl LocalQueue {
         if queue.writers > 0 || (mode.is_exclusive() && queue.holders().next().is_some()) {
             return Err(queue.holders().filter_map(Weak::upgrade).collect());
         }
-        let contender = Contender::new(mode, queue.is_open(mode));
+        let contender = if queue.is_open(mode) { Contender::with_turn(mode) } else { Contender::without_turn(mode) };
         Ok(self.enter(queue, key, contender))
     }
 
@@ -151,7 +151,7 @@ impl Waiter {
         if !waiter.has_turn.load(Ordering::Acquire) {
             return None;
         }
-        let contender = Contender::new(waiter.mode, true);
+        let contender = Contender::with_turn(waiter.mode);
         self.state = None;
         Some(QueueEntry::new(Arc::clone(&self.queue), self.key.clone(), contender, self.answers))
     }
@@ -197,7 +197,7 @@ impl Drop for Waiter {
         self.queue.change(&self.key, |queue| {
             // The turn cannot arrive after this check, because the mutex is locked.
             if waiter.has_turn.load(Ordering::Acquire) {
-                queue.remove_contender(Contender::new(waiter.mode, true));
+                queue.remove_contender(Contender::with_turn(waiter.mode));
             } else {
                 queue.remove_waiter(self.ticket);
             }

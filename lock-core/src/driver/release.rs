@@ -58,13 +58,13 @@ impl ReleaseCall<'_> {
     /// deadline, and a delayed release after the planned end, if the lease itself lasted until then.
     async fn run(&mut self, was_held: bool, retry_for: Duration) -> Result<Release> {
         let (deadline, planned_end) = (self.held.deadline(), self.held.planned_end());
-        let is_expected = |now| planned_end.map_or(now < deadline, |end| end.at <= deadline.min(now));
+        let may_have_freed_it = |now| planned_end.map_or(now < deadline, |end| end.at <= deadline.min(now));
         let mut backoff = Backoff::of_outage();
         let mut give_up_at = None;
         let (mut may_be_done, mut is_hurried) = (false, false);
         loop {
             let error = match self.release_once().await {
-                Ok(Release::NotHeld) if was_held && may_be_done && is_expected(Moment::now()) => {
+                Ok(Release::NotHeld) if was_held && may_be_done && may_have_freed_it(Moment::now()) => {
                     return Ok(Release::Released);
                 }
                 Ok(answer) => return Ok(answer),
@@ -73,10 +73,11 @@ impl ReleaseCall<'_> {
             self.driver.report.store_failed(&error);
             may_be_done |= error.effect() == Effect::Unknown;
             let now = Moment::now();
-            let is_first = give_up_at.is_none();
+            let is_first_failure = give_up_at.is_none();
             let give_up_at = *give_up_at.get_or_insert_with(|| now.saturating_add(retry_for).min(deadline));
             let next = backoff.next_before(give_up_at);
-            if error.kind() != ErrorKind::Unavailable || !is_first && give_up_at <= next {
+            let is_out_of_time = !is_first_failure && give_up_at <= next;
+            if error.kind() != ErrorKind::Unavailable || is_out_of_time {
                 let effect = if may_be_done { Effect::Unknown } else { Effect::None };
                 return Err(error.with_effect(effect));
             }
@@ -147,7 +148,7 @@ pub(crate) async fn release_lease_after(
     retry_for: Duration,
 ) -> Result<Release> {
     if delay.is_zero() {
-        release_lease(driver, held, None, retry_for).await
+        release_lease(driver, held, PlannedEnd::NONE, retry_for).await
     } else if let Some(end) = PlannedEnd::after(delay, &guarantees, Moment::now()) {
         release_lease(driver, held, Some(end), retry_for).await
     } else {
@@ -156,7 +157,7 @@ pub(crate) async fn release_lease_after(
 }
 
 async fn keep_until(driver: &Arc<Driver>, held: Arc<HeldLease>, end: Moment) -> Result<Release> {
-    held.keep(None);
+    held.keep_until_released();
     driver.reschedule(&held);
     let mut kept = KeptLease { driver, held: &held, end, is_over: false };
     let weak = Arc::downgrade(driver);
@@ -172,7 +173,7 @@ async fn keep_until(driver: &Arc<Driver>, held: Arc<HeldLease>, end: Moment) -> 
         let message = "the lock was released before its delay had passed, because the client was shut down";
         return Err(driver.error(ErrorKind::ShutDown, "release_after", message).with_key(&held.grant.claim.key));
     }
-    let answer = release_lease(driver, held, None, driver.options.unavailable_after).await;
+    let answer = release_lease(driver, held, PlannedEnd::NONE, driver.options.unavailable_after).await;
     if lost.is_some() { answer.map(|_| Release::NotHeld) } else { answer }
 }
 
@@ -188,7 +189,7 @@ struct KeptLease<'a> {
 impl Drop for KeptLease<'_> {
     fn drop(&mut self) {
         if !self.is_over {
-            self.held.keep(Some(self.end));
+            self.held.keep_until(self.end);
             self.driver.reschedule(self.held);
         }
     }

@@ -300,5 +300,8 @@ impl fmt::Display for LoggedKey<'_> {
 
 /// A token that many readers of JSON would round, as text.
 fn large_token(grant: &Grant) -> Option<String> {
-    grant.fencing_token.filter(|token| token.value() >= 1 << 53).map(|token| token.to_string())
+    /// From here on, a double cannot hold every integer.
+    const INEXACT_FROM: u64 = 1 << f64::MANTISSA_DIGITS;
+
+    grant.fencing_token.filter(|token| token.value() >= INEXACT_FROM).map(|token| token.to_string())
 }

@@ -5,6 +5,7 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use super::HeldLease;
+use super::held_lease::Tracked;
 use crate::Moment;
 
 /// The maximum number of leases that are renewed together, and that the keeper handles in one step. So a step is
@@ -13,6 +14,9 @@ pub(super) const BATCH: usize = 256;
 
 /// With at least this many leases, a new lease is first renewed at a random time, which spreads the load.
 const SPREAD_THRESHOLD: usize = 1_000;
+
+/// For how many leases an empty bucket may keep its memory.
+const SPARE_CAPACITY: usize = 4;
 
 /// Contains a lease from its grant until it is released or its loss is handled. A lease stays while a renewal is in
 /// flight.
@@ -97,13 +101,13 @@ impl Schedule {
     /// If these leases are a whole bucket, and are due together again, returns the bucket and the time.
     fn common_place(&self, leases: &[Arc<HeldLease>], now: Moment) -> Option<(NonZeroU32, Moment)> {
         let first = leases.first()?.tracked(now)?;
-        let (number, due) = (first.0, first.1?);
+        let (number, due) = (first.bucket, first.due?);
         let is_whole = self.buckets[index(number)].leases.len() == leases.len();
         (is_whole && leases.iter().all(|held| held.tracked(now) == Some(first))).then_some((number, due))
     }
 
     fn update_one(&mut self, held: &HeldLease, now: Moment) -> Option<Moment> {
-        let (number, due) = held.tracked(now)?;
+        let Tracked { bucket: number, due } = held.tracked(now)?;
         let bucket = &mut self.buckets[index(number)];
         if due == Some(bucket.place.due) {
             return None;
@@ -114,7 +118,7 @@ impl Schedule {
         if bucket.leases.is_empty() {
             // Some buckets keep room for a few leases, so that a loop that uses one lock needs no allocation. Not all
             // do, because after an outage each lease has a bucket of its own.
-            bucket.leases.shrink_to(if self.unused.len() < BATCH { 4 } else { 0 });
+            bucket.leases.shrink_to(if self.unused.len() < BATCH { SPARE_CAPACITY } else { 0 });
             self.order.remove(&bucket.place);
             self.unused.push(number);
         }

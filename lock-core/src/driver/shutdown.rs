@@ -15,6 +15,9 @@ use crate::{Effect, ErrorKind, LossReason, Moment, Result};
 /// stops when the task is next polled. Any other such body cannot stop before the shutdown has returned.
 const OWN_BODY_TIMEOUT: Duration = Duration::from_millis(100);
 
+/// How long a shutdown waits at least if the keeper is late, so that the keeper can be replaced.
+const LATE_KEEPER_TIMEOUT: Duration = STALL_TIMEOUT.saturating_mul(3);
+
 /// A running shutdown.
 pub(crate) struct Shutdown<'a> {
     driver: &'a Arc<Driver>,
@@ -39,12 +42,12 @@ impl<'a> Shutdown<'a> {
             biased;
             answer = Self::run(driver) => answer,
             () = sleep_until(give_up_at) => {
-                let (calls, releases) = count_left(driver);
+                let unfinished = Unfinished::of(driver);
                 drop(close_backend(driver));
                 let awaited = match at_work(driver).first() {
                     Some(held) => format!("the work under `{}`", held.grant.claim.key),
-                    None if releases + calls == 0 => "the backend to close".to_owned(),
-                    None => unfinished(releases, calls),
+                    None if unfinished.count() == 0 => "the backend to close".to_owned(),
+                    None => unfinished.describe(),
                 };
                 let message = format!(
                     "after {limit:?}, the shutdown was still waiting for {awaited}; locks that are left in the store \
@@ -123,37 +126,38 @@ impl<'a> Shutdown<'a> {
     async fn drain(&self) -> Result<()> {
         let driver = self.driver;
         let answer_timeout = driver.request_limit().saturating_mul(2).max(STALL_TIMEOUT);
-        let (mut least, mut progress) = (usize::MAX, 0);
-        let (mut give_up_at, mut latest) = (Moment::now(), Moment::now());
+        let (mut fewest_left, mut progress) = (usize::MAX, 0);
+        let (mut give_up_at, mut give_up_at_latest) = (Moment::now(), Moment::now());
         loop {
             let mut settled = pin!(driver.settled.notified());
             settled.as_mut().enable();
-            let (calls, releases) = count_left(driver);
-            let left = calls + releases;
+            let unfinished = Unfinished::of(driver);
+            let left = unfinished.count();
             if left == 0 {
                 return Ok(());
             }
-            let seen = std::mem::replace(&mut progress, driver.progress.load(Ordering::Relaxed));
-            if left < least || progress != seen {
-                least = left.min(least);
+            let earlier_progress = std::mem::replace(&mut progress, driver.progress.load(Ordering::Relaxed));
+            if left < fewest_left || progress != earlier_progress {
+                fewest_left = left.min(fewest_left);
                 give_up_at = Moment::now().saturating_add(answer_timeout);
-                latest = Moment::now().saturating_add(answer_timeout.max(STALL_TIMEOUT * 3));
+                give_up_at_latest = Moment::now().saturating_add(answer_timeout.max(LATE_KEEPER_TIMEOUT));
             }
             tokio::select! {
                 biased;
                 () = settled => {}
                 () = sleep_until(give_up_at) => {
-                    let is_late = driver.keeper_starter().ensure_keeper().is_some() && give_up_at < latest;
-                    if is_late {
-                        give_up_at = latest;
+                    let is_keeper_late = driver.keeper_starter().ensure_keeper().is_some();
+                    if is_keeper_late && give_up_at < give_up_at_latest {
+                        give_up_at = give_up_at_latest;
+                        continue;
                     }
-                    if is_late || driver.progress.load(Ordering::Relaxed) != progress {
+                    if driver.progress.load(Ordering::Relaxed) != progress {
                         continue;
                     }
                     let message = format!(
                         "no answer arrived for {answer_timeout:?}, and the shutdown was still waiting for {}; check \
                          the store; locks that are left in it expire with their leases",
-                        unfinished(releases, calls)
+                        unfinished.describe()
                     );
                     return Err(driver.error(ErrorKind::Unavailable, "shutdown", message).with_effect(Effect::Unknown));
                 }
@@ -186,14 +190,28 @@ fn at_work(driver: &Driver) -> Vec<Arc<HeldLease>> {
     leases
 }
 
-/// How many calls are running, and how many releases the store has not answered.
-fn count_left(driver: &Driver) -> (usize, usize) {
-    (driver.calls.load(Ordering::SeqCst), driver.state().pending_releases.unanswered())
+/// What a shutdown still waits for.
+struct Unfinished {
+    /// The calls that are running.
+    calls: usize,
+    /// The releases that the store has not answered.
+    releases: usize,
 }
 
-/// What a shutdown waits for, such as "1 release and 2 calls".
-fn unfinished(releases: usize, calls: usize) -> String {
-    let counted = [(releases, "release"), (calls, "call")].into_iter().filter(|(count, _)| *count > 0);
-    let counted = counted.map(|(count, what)| format!("{count} {what}{}", if count == 1 { "" } else { "s" }));
-    counted.collect::<Vec<_>>().join(" and ")
+impl Unfinished {
+    fn of(driver: &Driver) -> Self {
+        let calls = driver.calls.load(Ordering::SeqCst);
+        Self { calls, releases: driver.state().pending_releases.unanswered() }
+    }
+
+    fn count(&self) -> usize {
+        self.calls + self.releases
+    }
+
+    /// Returns a text such as "1 release and 2 calls".
+    fn describe(&self) -> String {
+        let counted = [(self.releases, "release"), (self.calls, "call")].into_iter().filter(|(count, _)| *count > 0);
+        let counted = counted.map(|(count, what)| format!("{count} {what}{}", if count == 1 { "" } else { "s" }));
+        counted.collect::<Vec<_>>().join(" and ")
+    }
 }

@@ -70,7 +70,7 @@ impl KeeperStarter<'_> {
         let configured =
             if self.driver.options.keeper_thread { runtime_thread::shared().ok().cloned() } else { configured };
         let callers = Handle::try_current().ok();
-        let has_any = configured.is_some() || callers.is_some();
+        let has_runtime = configured.is_some() || callers.is_some();
         if let Some(configured) = configured {
             if self.start_keeper(&configured) {
                 return None;
@@ -80,7 +80,7 @@ impl KeeperStarter<'_> {
                 "the runtime of `Options::keeper_on` has ended; a caller's runtime renews the leases from now on"
             );
         }
-        if callers.is_some_and(|runtime| self.start_keeper(&runtime)) || !has_any {
+        if callers.is_some_and(|runtime| self.start_keeper(&runtime)) || !has_runtime {
             return None;
         }
         let until = self.driver.state().keeper.pause_starts(now);
@@ -151,12 +151,12 @@ impl KeeperStarter<'_> {
 
 /// Waits for the loss of a lease. It uses the caller's clock, so it depends neither on the keeper nor on a reply.
 pub(crate) async fn lost(driver: &Weak<Driver>, held: &HeldLease) -> LossReason {
-    watch(driver, held, || held.loss().ok_or_else(|| held.next_check())).await
+    watch(driver, held, || held.loss().map_or_else(|| Check::AgainAt(held.next_check()), Check::Done)).await
 }
 
 /// Like [`lost`], as [the work sees it](HeldLease::loss_for_work).
 pub(crate) async fn lost_for_work(driver: &Weak<Driver>, held: &HeldLease) -> LossReason {
-    watch(driver, held, || held.loss_for_work().ok_or_else(|| held.next_check())).await
+    watch(driver, held, || held.loss_for_work().map_or_else(|| Check::AgainAt(held.next_check()), Check::Done)).await
 }
 
 /// Waits until at most `margin` is left of a lease, or the lease is lost. Like `lost`, it needs only the clock.
@@ -165,21 +165,27 @@ pub(crate) async fn expires_within(driver: &Weak<Driver>, held: &HeldLease, marg
         let now = Moment::now();
         let left = held.deadline().saturating_duration_since(now);
         if left <= margin || held.loss_for_work().is_some() {
-            return Ok(());
+            return Check::Done(());
         }
-        Err(held.next_check().min(now.saturating_add(left - margin)))
+        Check::AgainAt(held.next_check().min(now.saturating_add(left - margin)))
     };
     watch(driver, held, check).await;
 }
 
-/// Repeats `check` until it succeeds: after each change of the lease, and at the moment that its `Err` names.
-async fn watch<T>(driver: &Weak<Driver>, held: &HeldLease, check: impl Fn() -> Result<T, Moment>) -> T {
+/// The result of one look at a lease.
+enum Check<T> {
+    Done(T),
+    AgainAt(Moment),
+}
+
+/// Repeats `check` until it is done: after each change of the lease, and at the moment that it names.
+async fn watch<T>(driver: &Weak<Driver>, held: &HeldLease, check: impl Fn() -> Check<T>) -> T {
     loop {
         let mut changed = pin!(held.changed.notified());
         changed.as_mut().enable();
         let next_check = match check() {
-            Ok(answer) => return answer,
-            Err(next_check) => next_check,
+            Check::Done(answer) => return answer,
+            Check::AgainAt(next_check) => next_check,
         };
         let driver = driver.upgrade();
         let keep_running = driver.as_ref().map(|driver| driver.keeper_starter().keep_running_on_demand());

@@ -9,19 +9,25 @@ use crate::{Advice, Effect, Error, ErrorKind, LockKey, Mode, Moment, Remedy};
 /// When an acquisition gives up: at the caller's timeout, or else after a long outage.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Timeouts {
-    /// The caller's timeout: the instant at which it ends, and the duration that was passed.
-    pub(super) own: Option<(Moment, Duration)>,
+    /// The timeout that the caller has passed.
+    pub(super) own: Option<OwnTimeout>,
     /// Whether a long outage ends the acquisition. It does only if the caller has set no timeout.
     pub(super) has_outage_timeout: bool,
     /// When the task began to wait. An earlier part of an outage does not count against it.
     pub(super) arrived: Option<Moment>,
 }
 
+#[derive(Clone, Copy, Debug)]
+pub(super) struct OwnTimeout {
+    end: Moment,
+    length: Duration,
+}
+
 impl Timeouts {
     pub(super) fn new(within: Option<Duration>) -> Self {
         Self {
             // A timeout beyond the clock's range never ends.
-            own: within.and_then(|within| Some((Moment::now().checked_add(within)?, within))),
+            own: within.and_then(|length| Some(OwnTimeout { end: Moment::now().checked_add(length)?, length })),
             has_outage_timeout: within.is_none(),
             arrived: None,
         }
@@ -29,7 +35,7 @@ impl Timeouts {
 
     /// The end of the caller's timeout.
     pub(super) fn gives_up_at(self) -> Option<Moment> {
-        self.own.map(|(end, _)| end)
+        self.own.map(|own| own.end)
     }
 
     pub(super) fn are_set(self) -> bool {
@@ -39,9 +45,11 @@ impl Timeouts {
     /// Returns when the task gives up, unless the `outage` ends before.
     pub(super) fn end(self, driver: &Driver, outage: Option<&Outage>) -> Option<Moment> {
         match self.own {
-            Some((end, _)) => Some(end),
+            Some(own) => Some(own.end),
             None if self.has_outage_timeout => {
-                self.arrived.max(Some(outage?.since))?.checked_add(outage_timeout(driver))
+                let began = outage?.since;
+                let counts_from = self.arrived.map_or(began, |arrived| arrived.max(began));
+                counts_from.checked_add(outage_timeout(driver))
             }
             None => None,
         }
@@ -68,7 +76,7 @@ impl Timeouts {
 
     /// Returns the error for a timeout: `TimedOut` after contention, `Rejected` after refusals, else `Unavailable`.
     pub(super) fn error(self, driver: &Driver, key: &LockKey, mode: Mode, cause: &Delay) -> Error {
-        let limit = self.own.map_or_else(|| outage_timeout(driver), |(_, within)| within);
+        let limit = self.own.map_or_else(|| outage_timeout(driver), |own| own.length);
         let error = |kind, message: String| driver.error(kind, "acquire", message).with_key(key);
         match cause {
             Delay::Contended => timed_out(driver, key, mode, limit),

@@ -69,9 +69,14 @@ impl Work {
         self.has_body = false;
     }
 
-    /// Adds a job, or records its worker.
-    pub(crate) fn set_job(&mut self, id: u64, worker: Option<Worker>) {
-        self.jobs.get_or_insert_default().running.insert(id, worker);
+    /// Adds a job that still waits for a thread.
+    pub(crate) fn add_job(&mut self, id: u64) {
+        self.jobs.get_or_insert_default().running.insert(id, None);
+    }
+
+    /// Records that a job has started on `worker`.
+    pub(crate) fn begin_job(&mut self, id: u64, worker: Worker) {
+        self.jobs.get_or_insert_default().running.insert(id, Some(worker));
     }
 
     /// Removes a job. If it was the last one, returns the state of the guard.

@@ -12,7 +12,7 @@ use futures_util::stream::FuturesUnordered;
 
 use super::Lock;
 use crate::clock::sleep_until;
-use crate::driver::{Backoff, KeeperRef};
+use crate::driver::{Backoff, Driver, KeeperRef};
 use crate::guard::job;
 use crate::{Advice, Error, ErrorKind, LockGuard, LossReason, Moment, Release, Remedy, Result, Watch};
 
@@ -200,7 +200,7 @@ impl LockSet {
         };
         let held = self.acquire_each(next).await?.expect("a wait ends with a guard or an error");
         let left = limit.map(|limit| limit.end.remaining());
-        reserve::restart(&self.locks[0].handle.driver, &held.guards, left).await.map(|()| held)
+        reserve::restart(self.driver(), &held.guards, left).await.map(|()| held)
     }
 
     /// Acquires one lock within the rest of the set's timeout.
@@ -251,8 +251,10 @@ impl LockSet {
             }
         }
         let result = result.and_then(|()| held.check().map_err(|error| self.lost_early(error)));
+        // Without an error, a lock is missing only if it was busy.
+        let has_all = held.guards.len() == self.locks.len();
         match result {
-            Ok(()) if held.guards.len() == self.locks.len() => Ok(Some(held)),
+            Ok(()) if has_all => Ok(Some(held)),
             // The keeper releases the dropped guards, so the caller need not wait for a store that is down.
             Err(error) if error.kind() == ErrorKind::Unavailable => Err(error),
             result => {
@@ -267,8 +269,13 @@ impl LockSet {
         let (ErrorKind::Lost, Some(key)) = (error.kind(), error.key().cloned()) else { return error };
         let count = self.locks.len();
         let message = format!("the lock was lost before all {count} were acquired");
-        let lost = self.locks[0].handle.driver.error(ErrorKind::Lost, "acquire", message).with_key(&key);
+        let lost = self.driver().error(ErrorKind::Lost, "acquire", message).with_key(&key);
         lost.with_advice(Advice::about(Remedy::Ttl, "try again, or use a longer {lease}")).with_source(error)
+    }
+
+    /// All locks of a set belong to one `Locks`.
+    fn driver(&self) -> &Arc<Driver> {
+        &self.locks[0].handle.driver
     }
 }
 

@@ -182,7 +182,7 @@ impl Pair {
         match step {
             Step::Pass(share) => {
                 model.now += model.end().saturating_sub(model.now) * share / 100;
-                self.state.expire(false, self.start.saturating_add(ms(model.now)));
+                self.state.expire(self.start.saturating_add(ms(model.now)));
             }
             // `HeldLease` does not extend a lease that has ended, and to keep it has no effect.
             Step::Extend(_) | Step::Keep(_) if model.loss.is_some() => {}
@@ -216,7 +216,7 @@ impl Pair {
             Step::End(reason) => {
                 match reason {
                     LossReason::Released => _ = self.state.release(None),
-                    LossReason::NotHeld => self.state.expire(true, now),
+                    LossReason::NotHeld => _ = self.state.apply(Event::Lose(LossReason::NotHeld)),
                     _ => _ = self.state.apply(Event::Lose(reason)),
                 }
                 model.loss.get_or_insert(reason);
@@ -368,7 +368,7 @@ fn the_reply_to_an_overtaken_renewal_does_not_end_the_grace() {
     let at = |millis| start.saturating_add(ms(millis));
     let claim = Claim::new(LockKey::new("k").unwrap(), Owner::random(), Lease::renewed(ms(9_000)));
     let mut state = LeaseState::new(&Grant::new(claim, start, ms(9_000)), None, start);
-    state.work.set_job(1, None);
+    state.work.add_job(1);
     let (old, ttl) = state.begin_renewal(at(3_000), Early::Usual).unwrap();
     state.forget_renewal(at(5_000));
     let (new, _) = state.begin_renewal(at(5_000), Early::Usual).unwrap();

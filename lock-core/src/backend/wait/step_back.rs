@@ -102,9 +102,11 @@ impl StepBack {
         before_look: impl Fn() -> T + Send + Sync,
     ) -> Option<(Inspection, T)> {
         let free_since = if turns.count == 0 { self.released_at } else { Moment::now() };
-        let (gap_ends_at, last) = (free_since.saturating_add(self.gap), self.gap.saturating_sub(LONGEST_PAUSE));
-        let mut after = (PAUSE_PER_WAITER * self.turns.into()).min(LONGEST_PAUSE);
-        while self.lasts_until(free_since.saturating_add(after.min(last)), stop).await {
+        let gap_ends_at = free_since.saturating_add(self.gap);
+        // Both count from `free_since`.
+        let last_look = self.gap.saturating_sub(LONGEST_PAUSE);
+        let mut next_look = (PAUSE_PER_WAITER * self.turns.into()).min(LONGEST_PAUSE);
+        while self.lasts_until(free_since.saturating_add(next_look.min(last_look)), stop).await {
             let (noted, free_for) = (before_look(), Moment::now().saturating_duration_since(free_since));
             // An error shows nothing. If it persists, the next attempt reports it.
             if let Ok(seen) = self.backend.inspect(&self.key).await {
@@ -113,13 +115,13 @@ impl StepBack {
                 }
                 turns.last = seen;
             }
-            if free_for >= last || gap_ends_at <= Moment::now() {
+            if free_for >= last_look || gap_ends_at <= Moment::now() {
                 if self.lasts_until(gap_ends_at, stop).await {
                     stop.notes().unwanted_at = Some(Moment::now());
                 }
                 break;
             }
-            after = free_for * 2;
+            next_look = free_for * 2;
         }
         None
     }

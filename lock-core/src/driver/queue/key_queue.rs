@@ -29,7 +29,7 @@ pub(super) struct KeyQueue {
 /// The state of a key that several tasks use. It is allocated on first use, so that other keys need little memory.
 #[derive(Debug, Default)]
 struct Contention {
-    /// Further leases that hold the lock or are being released. Empty if `KeyQueue::holder` is `None`.
+    /// Further leases that hold the lock or are being released, by id. Empty if `KeyQueue::holder` is `None`.
     holders: BTreeMap<u64, Weak<HeldLease>>,
     /// Sorted by ticket, and so by arrival.
     waiters: BTreeMap<u64, Arc<WaiterState>>,
@@ -58,8 +58,12 @@ pub(super) struct Contender {
 }
 
 impl Contender {
-    pub(super) const fn new(mode: Mode, has_turn: bool) -> Self {
-        Self { mode, has_turn, is_waiting: false }
+    pub(super) const fn with_turn(mode: Mode) -> Self {
+        Self { mode, has_turn: true, is_waiting: false }
+    }
+
+    pub(super) const fn without_turn(mode: Mode) -> Self {
+        Self { mode, has_turn: false, is_waiting: false }
     }
 }
 
@@ -223,7 +227,7 @@ impl KeyQueue {
     pub(super) fn pass_turns(&mut self) {
         while self.waiters().next().is_some_and(|(_, first)| self.admits(first.mode)) {
             let (_, next) = self.contention().waiters.pop_first().expect("there is a first waiter");
-            self.add_contender(Contender::new(next.mode, true));
+            self.add_contender(Contender::with_turn(next.mode));
             next.has_turn.store(true, Ordering::Release);
             next.wake.notify_one();
         }

@@ -99,6 +99,12 @@ impl Dependant {
     }
 }
 
+/// A task that runs [`rescue`], or waits for a free worker of its runtime.
+struct RescueTask {
+    runtime: Id,
+    task: AbortHandle,
+}
+
 async fn watch(driver: Weak<Driver>, wake: Arc<Notify>) {
     let mut rescues = Vec::new();
     while let Some(due) = driver.upgrade().map(|driver| check(&driver, &mut rescues)) {
@@ -111,7 +117,7 @@ async fn watch(driver: Weak<Driver>, wake: Arc<Notify>) {
 
 /// Spawns a [`rescue`] if the keeper is late, or if the reply to a renewal or a loss may lie unread in its socket.
 /// Returns the new [`Supervisor::due`].
-fn check(driver: &Arc<Driver>, rescues: &mut Vec<(Id, AbortHandle)>) -> Option<Moment> {
+fn check(driver: &Arc<Driver>, rescues: &mut Vec<RescueTask>) -> Option<Moment> {
     let (mut state, now) = (driver.state(), Moment::now());
     if now.saturating_duration_since(state.supervisor.due?) < TOLERANCE {
         return state.supervisor.due;
@@ -121,6 +127,7 @@ fn check(driver: &Arc<Driver>, rescues: &mut Vec<(Id, AbortHandle)>) -> Option<M
     let keeper_due = state.supervisor.due.unwrap_or(Moment::NEVER);
     let late = now.saturating_duration_since(keeper_due);
     let next = if late >= TOLERANCE || state.keeper.is_renewing {
+        // The longer the keeper is late, the less often it is checked.
         now.saturating_add(late.min(STALL_TIMEOUT) / 4)
     } else if state.supervisor.listens && state.schedule.len() > 0 {
         now.saturating_add(LISTEN_INTERVAL).saturating_sub(TOLERANCE).min(keeper_due)
@@ -133,12 +140,13 @@ fn check(driver: &Arc<Driver>, rescues: &mut Vec<(Id, AbortHandle)>) -> Option<M
     let due = (!runtimes.is_empty()).then_some(next);
     state.supervisor.due = due;
     drop(state);
-    rescues.retain(|(_, task)| !task.is_finished());
+    rescues.retain(|earlier| !earlier.task.is_finished());
     for runtime in runtimes {
         // One at a time, or they would pile up on a runtime that is wholly blocked.
-        if rescues.iter().all(|(busy, _)| *busy != runtime.id()) {
+        if rescues.iter().all(|earlier| earlier.runtime != runtime.id()) {
             let driver = Arc::clone(driver);
-            rescues.push((runtime.id(), runtime.spawn(async move { rescue(&driver) }).abort_handle()));
+            let task = runtime.spawn(async move { rescue(&driver) }).abort_handle();
+            rescues.push(RescueTask { runtime: runtime.id(), task });
         }
     }
     due

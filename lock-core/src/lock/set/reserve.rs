@@ -42,6 +42,7 @@ pub(super) async fn restart(driver: &Arc<Driver>, guards: &[LockGuard], limit: O
     let locks: Vec<_> = guards.iter().map(LockGuard::watch).collect();
     let mut kept: FuturesUnordered<_> = locks.iter().map(|lock| keep(driver, lock.clone())).collect();
     let extensions = restart_leases(driver, &locks, limit.unwrap_or(driver.options.unavailable_after));
+    // `None` if the timeout or a loss comes first.
     let extended = tokio::select! {
         biased;
         extended = timeout(limit.unwrap_or(Duration::MAX), extensions) => extended.ok(),
@@ -52,7 +53,8 @@ pub(super) async fn restart(driver: &Arc<Driver>, guards: &[LockGuard], limit: O
         lock.check()?;
     }
     // Even if an extension has failed or timed out, more than half of a lease is better than an error.
-    if locks.iter().all(|lock| fixed_ttl(lock).is_none_or(|ttl| lock.held.margin() > ttl / 2)) {
+    let is_half_used = |lock: &Watch| fixed_ttl(lock).is_some_and(|ttl| lock.held.margin() <= ttl / 2);
+    if !locks.iter().any(is_half_used) {
         return Ok(());
     }
     extended.unwrap_or_else(|| {
