@@ -14,15 +14,14 @@ use crate::store::{Kind, Limits};
 /// # Examples
 ///
 /// ```
-/// use lock_any::Connector;
-/// use lock_any::lock_core::{Login, Options, Secrets};
+/// use lock_any::{Connector, Login, Options, Secrets};
 ///
 /// # let (url, password) = ("memory:", "secret");
 /// let locks = Connector::new(url)
 ///     .with_options(Options::default().with_label("web-1"))
 ///     .with_secrets(Secrets::new(Login::new().with_password(password)))
 ///     .connect_lazy()?;
-/// # Ok::<_, lock_any::lock_core::Error>(())
+/// # Ok::<_, lock_any::Error>(())
 /// ```
 #[derive(Clone)]
 pub struct Connector {
@@ -91,6 +90,24 @@ impl Connector {
     pub fn connect_lazy(self) -> Result<Locks> {
         let store = self.read()?;
         Ok(Locks::with_options(Lazy::new(move || open(store.clone())), self.options))
+    }
+
+    /// Connects now, for a program [without async](lock_core::blocking). It needs the feature `blocking`.
+    ///
+    /// # Errors
+    ///
+    /// As for [`connect`](crate::connect). `Unavailable` also if the operating system refuses a thread or a file.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// let locks = lock_any::Connector::new("memory:").connect_blocking()?;
+    /// locks.lock("report")?.run(|_| println!("nobody else does this now"))?;
+    /// # Ok::<_, lock_any::Error>(())
+    /// ```
+    #[cfg(feature = "blocking")]
+    pub fn connect_blocking(self) -> Result<lock_core::blocking::Locks> {
+        lock_core::blocking::Locks::connect_with(open(self.read()?), self.options)
     }
 
     fn read(&self) -> Result<(Kind, Vec<Url>)> {

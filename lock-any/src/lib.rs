@@ -2,7 +2,8 @@
 //!
 //! ## Where to start
 //!
-//! Call [`connect`], or use a [`Connector`]. The locks themselves, and a map of all crates, are in [`lock_core`].
+//! Call [`connect`], or use a [`Connector`]. This crate re-exports the common types, such as [`Locks`] and [`Error`].
+//! The other types, and a map of all crates, are in [`lock_core`].
 
 #![cfg_attr(
     not(all(
@@ -29,7 +30,12 @@ pub mod input;
 pub mod store;
 
 pub use connector::Connector;
-pub use lock_core::{self, Locks, Result};
+#[cfg(feature = "blocking")]
+pub use lock_core::blocking;
+pub use lock_core::{
+    self, Error, ErrorKind, FencingToken, Lazy, Lease, Lock, LockGuard, Locks, Login, LossReason, Options, Remedy,
+    Result, Secrets, Watch,
+};
 
 /// Connects to the store that `url` names, with the default options. In PostgreSQL it creates missing tables.
 ///
