@@ -8,4 +8,5 @@ mod guarantees;
 mod links;
 mod repository;
 mod tables;
+mod urls;
 mod web_recipe;
