@@ -63,8 +63,8 @@ pub(crate) struct Options {
     /// The name of the lock: all commands with the same key exclude each other, unless they share it.
     #[arg(value_parser = key::parse)]
     key: LockKey,
-    /// Also hold this lock; may be repeated. hasp avoids deadlocks, whatever the order of the keys. A scheduled run is
-    /// recorded only for the first key.
+    /// Also hold this lock; may be repeated. hasp avoids deadlocks, whatever the order of the keys. --shared,
+    /// --permits and the record of a scheduled run apply only to the first key.
     #[arg(long, value_name = "KEY", value_parser = key::parse)]
     also: Vec<LockKey>,
     #[command(flatten)]
@@ -72,25 +72,28 @@ pub(crate) struct Options {
     #[command(flatten)]
     once: OnceOptions,
     /// Keep the lock for at least this time, even if the command ends sooner, so that no other run starts within it.
+    /// The time counts from the start of the command, and --max-hold does not limit it.
     #[arg(long, value_name = "DURATION", value_parser = duration::parse_ttl)]
     min_hold: Option<Duration>,
-    /// The time between SIGTERM and SIGKILL. If the lease is about to expire, it is capped at a third of the ttl, and
-    /// if the lock is lost already, at one second. If a signal ends the command, its remaining processes get the full
-    /// time.
+    /// The time that the command has to stop after SIGTERM, while the lock still protects it. Then it is killed. If the
+    /// lease is about to expire, this time is capped at a third of the ttl. If a signal ends the command, its remaining
+    /// processes get the full time. If the lock is lost already, the command is killed within a second.
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration::parse)]
     grace: Duration,
     /// Send signals only to the command, and not to the processes that it has started. Use this if the command passes
-    /// signals on itself, so that they do not arrive twice. The kill after --grace still reaches all processes.
+    /// signals on itself, so that they do not arrive twice. The kill after --grace still reaches all processes. A
+    /// shell without a `trap` passes no signal on, so with -c, write `exec` before the program.
     #[arg(long)]
     single_child: bool,
-    /// What to do when the lock is lost.
+    /// What to do when the lock is lost, or --max-hold is over.
     #[arg(long, value_name = "ACTION", value_enum, default_value_t = OnLost::Kill)]
     on_lost: OnLost,
     /// After a loss, acquire the lock again and start the command again.
     #[arg(long, conflicts_with = "min_hold")]
     restart: bool,
-    /// Wait for a store that is down or full when hasp starts, instead of exiting with 69. This time counts towards
-    /// --wait. Without --wait it is at most 3 minutes, and with --restart unlimited.
+    /// Wait for a store that is down or full when hasp starts, instead of exiting with 69. hasp waits until --wait is
+    /// over, or else for 3 minutes. With --restart and without --wait, it waits for ever. With --at-most-once, it waits
+    /// no longer than --keep. Except with --restart, the wait for the lock gets only the rest of --wait.
     #[arg(long)]
     wait_for_store: bool,
     /// Run one string with `sh -c`.

@@ -55,7 +55,9 @@ hasp connects to Kubernetes like kubectl, or as the pod's service account. ?kube
 the cluster, and ?clock-margin=5s is how far the clocks of its API servers may differ.
 
 Redis, PostgreSQL and the local store remember each key for a day after its last use. If you use many keys, shorten \
-this time, as in ?retention=1h.";
+this time, as in ?retention=1h.
+
+The page docs/urls.md of the manual has all parameters and their defaults.";
 
 /// Where the locks are.
 #[derive(Clone, Args)]
@@ -67,8 +69,9 @@ pub(crate) struct StoreOptions {
     /// password may have up to 32 KiB. A regular file is read again for each login.
     #[arg(long, value_name = "FILE", env = PASSWORD_FILE, hide_env_values = true)]
     password_file: Option<OsString>,
-    /// The timeout for connecting and logging in. Raise it for a database that wakes up slowly. On Kubernetes, the
-    /// default is 10s for each attempt, and 30s for a login plug-in.
+    /// The timeout for connecting and logging in. At its start, hasp retries an unreachable store for this time. Raise
+    /// it for a database that wakes up slowly. A longer request timeout may extend it. On Kubernetes, the default is
+    /// 10s for each attempt, and 30s for a login plug-in.
     #[arg(long, value_name = "DURATION", env = "HASP_CONNECT_LIMIT", default_value = CONNECT_TIMEOUT)]
     #[arg(value_parser = ConnectTimeoutParser)]
     connect_limit: ConnectTimeout,

@@ -243,7 +243,7 @@ impl Server {
                                against which fencing tokens do not help";
                 Finding::note("replication", found, meaning).unless("a failover loses it").fix(
                     "pause writes for a planned failover, or use Valkey's COORDINATED \
-                     (docs/redis-connections.md#planned-failover); if two holders do damage, use etcd or ZooKeeper, \
+                     (docs/stores/redis.md#planned-failover); if two holders do damage, use etcd or ZooKeeper, \
                      and check fencing tokens",
                 )
             }
