@@ -67,7 +67,10 @@ fn specific_advice(error: &Error, urls: &[Url]) -> Option<Advice> {
         Remedy::Authority if has("sslrootcert") && error.problem().contains("UnknownIssuer") => {
             "its CA is unknown, so name the correct CA certificate in ?sslrootcert=FILE"
         }
-        Remedy::Authority => SERVER_CERTIFICATE.iter().find(|(words, _)| error.problem().contains(words))?.1,
+        Remedy::Authority => {
+            let (_, advice) = SERVER_CERTIFICATE.iter().find(|(words, _)| error.problem().contains(words))?;
+            advice
+        }
         Remedy::Certificate | Remedy::Network if error.problem().contains("HandshakeFailure") => {
             "give the server an RSA, P-256, P-384 or Ed25519 key, and if it demands one, name a client certificate \
              with ?sslcert=FILE&sslkey=FILE"

@@ -78,7 +78,7 @@ impl Connector {
     ///
     /// Cancel safe: a connection that has been opened is closed.
     pub async fn connect(self) -> Result<Locks> {
-        Ok(Locks::with_options(open(self.read()?).await?, self.options))
+        Ok(Locks::with_options(self.read()?.open().await?, self.options))
     }
 
     /// Returns locks that [connect on first use](Lazy), for a program that must start while its store is down.
@@ -89,7 +89,7 @@ impl Connector {
     /// values, such as the length of a prefix, so the first use of a lock reports those errors.
     pub fn connect_lazy(self) -> Result<Locks> {
         let store = self.read()?;
-        Ok(Locks::with_options(Lazy::new(move || open(store.clone())), self.options))
+        Ok(Locks::with_options(Lazy::new(move || store.clone().open()), self.options))
     }
 
     /// Connects now, for a program [without async](lock_core::blocking). It needs the feature `blocking`.
@@ -107,10 +107,10 @@ impl Connector {
     /// ```
     #[cfg(feature = "blocking")]
     pub fn connect_blocking(self) -> Result<lock_core::blocking::Locks> {
-        lock_core::blocking::Locks::connect_with(open(self.read()?), self.options)
+        lock_core::blocking::Locks::connect_with(self.read()?.open(), self.options)
     }
 
-    fn read(&self) -> Result<(Kind, Vec<Url>)> {
+    fn read(&self) -> Result<Store> {
         let invalid =
             |message| without_password(Error::new(ErrorKind::InvalidInput, Effect::None, "store", "connect", message));
         let (mut urls, is_redlock) = Url::parse_list(&self.url).map_err(invalid)?;
@@ -122,7 +122,7 @@ impl Connector {
         if self.options.lease != Options::default().lease {
             kind.fit(self.options.lease.ttl());
         }
-        Ok((kind, urls))
+        Ok(Store { kind, urls })
     }
 }
 
@@ -132,8 +132,18 @@ impl fmt::Debug for Connector {
     }
 }
 
-async fn open((mut kind, urls): (Kind, Vec<Url>)) -> Result<Arc<dyn Backend>> {
-    kind.connect().await.map_err(|error| without_password(advice::for_urls(error, &urls)))
+/// A store whose URL has been read.
+#[derive(Clone)]
+struct Store {
+    kind: Kind,
+    /// One, or the nodes of a Redlock. The advice in an error depends on them.
+    urls: Vec<Url>,
+}
+
+impl Store {
+    async fn open(mut self) -> Result<Arc<dyn Backend>> {
+        self.kind.connect().await.map_err(|error| without_password(advice::for_urls(error, &self.urls)))
+    }
 }
 
 /// Removes a password from `error`. If the URL has a wrong separator, the password becomes part of another value, which

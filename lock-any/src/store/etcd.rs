@@ -19,7 +19,7 @@ pub struct Etcd {
 
 impl Etcd {
     pub(super) fn read(mut url: Url, limits: Limits) -> Result<Self, String> {
-        url.take_strategy(&["etcd"], "")?;
+        url.take_only_strategy("etcd")?;
         let mut options = EtcdOptions::new().with_connect_limit(limits.connect);
         if let Some(limit) = limits.request {
             options = options.with_request_limit(limit);

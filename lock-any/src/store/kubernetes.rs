@@ -20,7 +20,7 @@ pub struct Kubernetes {
 
 impl Kubernetes {
     pub(super) fn read(mut url: Url, limits: Limits) -> std::result::Result<Self, String> {
-        url.take_strategy(&["kubernetes"], "")?;
+        url.take_only_strategy("kubernetes")?;
         let mut options = KubernetesOptions::new();
         if let Some(limit) = limits.request {
             options = options.with_request_limit(limit);

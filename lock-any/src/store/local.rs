@@ -20,7 +20,7 @@ pub struct Local {
 
 impl Local {
     pub(super) fn read(mut url: Url, limits: Limits) -> std::result::Result<Self, String> {
-        url.take_strategy(&["local"], "")?;
+        url.take_only_strategy("local")?;
         let mut options = Options::default();
         if let Some(limit) = limits.request {
             options = options.with_request_limit(limit);

@@ -24,6 +24,11 @@ use crate::store::{Limits, secrets};
 const KEEP_TRAILING_SPACE: &str =
     "application_name fallback_application_name options requiressl ssl sslcert sslkey sslmode sslrootcert";
 
+/// PostgreSQL's error codes.
+const INSUFFICIENT_PRIVILEGE: &str = "42501";
+const UNDEFINED_FUNCTION: &str = "42883";
+const UNDEFINED_TABLE: &str = "42P01";
+
 /// A PostgreSQL server, and the names of our tables there.
 #[derive(Clone)]
 pub struct Postgres {
@@ -69,7 +74,7 @@ impl Postgres {
             url.path.truncate(url.path.trim_ascii_end().len());
         }
         read_user(&mut url)?;
-        if url.path.len() < 2 {
+        if !url.has_path() {
             input::warn_of_extras("PGDATABASE", &env::var("PGDATABASE").unwrap_or_default());
         }
         clean_variables(&mut url);
@@ -99,7 +104,7 @@ impl Postgres {
         let lease = self.open().await?;
         let due = outdated(&lease).await?;
         match lease.migrate().await {
-            Err(error) if has_code(&error, &["42501"]) => return Err(error.with_advice(as_owner())),
+            Err(error) if has_code(&error, &[INSUFFICIENT_PRIVILEGE]) => return Err(error.with_advice(as_owner())),
             migrated => migrated?,
         }
         // The migration leaves out a function that is optional, if this user may not create it.
@@ -135,10 +140,11 @@ impl Postgres {
 
 /// Removes `connect_timeout`, and returns it or `limit`, whichever is longer.
 fn take_connect_timeout(url: &mut Url, limit: Duration) -> Result<Duration, String> {
-    match url.take("connect_timeout").map(|seconds| seconds.parse::<i32>()) {
-        None => Ok(limit),
-        Some(Ok(seconds)) => Ok(limit.max(Duration::from_secs(seconds.try_into().unwrap_or_default()))),
-        Some(Err(_)) => Err("`connect_timeout` is not a number; write whole seconds, such as 10".to_owned()),
+    let Some(seconds) = url.take("connect_timeout") else { return Ok(limit) };
+    match seconds.parse::<i32>() {
+        // psql accepts a negative number, too.
+        Ok(seconds) => Ok(limit.max(Duration::from_secs(seconds.try_into().unwrap_or_default()))),
+        Err(_) => Err("`connect_timeout` is not a number; write whole seconds, such as 10".to_owned()),
     }
 }
 
@@ -180,16 +186,20 @@ fn read_user(url: &mut Url) -> std::result::Result<(), String> {
     Ok(())
 }
 
-/// Whether a table (42P01) or a function (42883) is missing. Groups and requests through a pooler need functions.
+/// Whether a table or a function is missing. Groups and requests through a pooler need functions.
 fn lacks_tables(error: &Error) -> bool {
-    has_code(error, &["42P01", "42883"])
+    has_code(error, &[UNDEFINED_TABLE, UNDEFINED_FUNCTION])
 }
 
-/// Replaces the backend's advice for a missing privilege (42501), because that advice assumes that the tables exist.
+/// Replaces the backend's advice for a missing privilege, because that advice assumes that the tables exist.
 fn explain_migration(error: Error) -> Error {
     let advice = "run {this program} once as a user that may create tables there, and give this user SELECT, INSERT, \
                   UPDATE and DELETE on them";
-    if has_code(&error, &["42501"]) { error.with_advice(Advice::about(Remedy::Migration, advice)) } else { error }
+    if has_code(&error, &[INSUFFICIENT_PRIVILEGE]) {
+        error.with_advice(Advice::about(Remedy::Migration, advice))
+    } else {
+        error
+    }
 }
 
 fn as_owner() -> Advice {

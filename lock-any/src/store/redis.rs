@@ -158,12 +158,10 @@ pub(super) fn take_retention(url: &mut Url) -> Result<Option<Duration>, String> 
 /// Removes the parameter `db`, and returns the database that it or `path` names. Empty if neither does.
 fn take_database(url: &mut Url, path: &str) -> Result<String, String> {
     let in_path = path.strip_prefix('/').unwrap_or(path);
-    match url.take("db").map(|number| number.parse::<u32>()) {
-        None => Ok(in_path.to_owned()),
-        Some(Ok(number)) if in_path.is_empty() || in_path.parse() == Ok(number) => Ok(number.to_string()),
-        Some(Ok(_)) => {
-            Err("the URL of the store has one database in its path and another in `db`; remove one".to_owned())
-        }
-        Some(Err(_)) => Err("`db` in the URL of the store is not a number; write ?db=1 or the path /1".to_owned()),
+    let Some(in_parameter) = url.take("db") else { return Ok(in_path.to_owned()) };
+    match in_parameter.parse::<u32>() {
+        Ok(number) if in_path.is_empty() || in_path.parse() == Ok(number) => Ok(number.to_string()),
+        Ok(_) => Err("the URL of the store has one database in its path and another in `db`; remove one".to_owned()),
+        Err(_) => Err("`db` in the URL of the store is not a number; write ?db=1 or the path /1".to_owned()),
     }
 }

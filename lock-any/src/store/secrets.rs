@@ -4,7 +4,7 @@ use lock_core::{Login, Secrets};
 
 use super::password::PasswordFile;
 use super::regular::is_regular;
-use super::tls::Files;
+use super::tls::{ClientCertificate, Files};
 use super::url::Url;
 use crate::input;
 
@@ -30,10 +30,16 @@ pub(super) fn reloading(url: &Url, files: &Files, certificates: Login) -> Secret
     }
 }
 
+/// Reads the files of a login again.
 struct Reader {
-    /// Each part with the error of its last read, so that an error is logged only once.
-    parts: Vec<(Part, Option<String>)>,
+    parts: Vec<ReloadedPart>,
     login: Login,
+}
+
+struct ReloadedPart {
+    part: Part,
+    /// The error of the last read, so that an error is logged only once.
+    reported: Option<String>,
 }
 
 impl Reader {
@@ -42,12 +48,12 @@ impl Reader {
         let client = Files { ca: None, ..files.clone() };
         let tls = [ca, client].into_iter().filter(|files| *files != Files::default() && are_regular(files));
         let parts = tls.map(Part::Tls).chain(url.password_file.clone().map(Part::Password));
-        Self { parts: parts.map(|part| (part, None)).collect(), login }
+        Self { parts: parts.map(|part| ReloadedPart { part, reported: None }).collect(), login }
     }
 
     /// A part that cannot be used keeps its last value, because another program may be writing it.
     fn read(&mut self) -> Login {
-        for (part, reported) in &mut self.parts {
+        for ReloadedPart { part, reported } in &mut self.parts {
             let problem = part.read(self.login.clone()).map(|login| self.login = login).err();
             if problem != *reported
                 && let Some(problem) = &problem
@@ -71,12 +77,12 @@ impl Part {
     fn read(&self, login: Login) -> Result<Login, String> {
         match self {
             Self::Password(file) => {
-                let password = file.read_again()?;
-                let new = password.as_deref().filter(|password| Some(*password) != login.password());
-                if let Some(extras) = new.and_then(input::extras) {
+                let Some(password) = file.read_again()? else { return Ok(login) };
+                let is_new = login.password() != Some(&password);
+                if is_new && let Some(extras) = input::extras(&password) {
                     tracing::warn!("the new password in its file {extras}; unless that is intended, correct the file");
                 }
-                Ok(password.into_iter().fold(login, Login::with_password))
+                Ok(login.with_password(password))
             }
             Self::Tls(files) if are_regular(files) => with_files(login, files),
             Self::Tls(_) => Ok(login),
@@ -93,7 +99,7 @@ fn with_files(mut login: Login, files: &Files) -> Result<Login, String> {
     if let Some(ca) = certificates.ca {
         login = login.with_authority(ca);
     }
-    if let Some((certificate, key)) = certificates.client {
+    if let Some(ClientCertificate { certificate, key }) = certificates.client {
         login = login.with_certificate(certificate, key);
     }
     Ok(login)

@@ -24,8 +24,12 @@ pub(super) struct Files {
 pub(super) struct Certificates {
     /// The CAs to trust instead of the system's.
     pub(super) ca: Option<String>,
-    /// The certificate of the client, and its key.
-    pub(super) client: Option<(String, String)>,
+    pub(super) client: Option<ClientCertificate>,
+}
+
+pub(super) struct ClientCertificate {
+    pub(super) certificate: String,
+    pub(super) key: String,
 }
 
 impl Files {

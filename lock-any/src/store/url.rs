@@ -11,6 +11,7 @@ use std::time::Duration;
 use lock_core::Secrets;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode, utf8_percent_encode};
 
+use self::scheme::PLAIN;
 pub use self::scheme::Scheme;
 use super::password::PasswordFile;
 use crate::{duration, input};
@@ -96,9 +97,10 @@ impl Url {
         let text = input::clean_start(text);
         let (name, rest) = text.split_at(text.find([':', '?']).unwrap_or(text.len()));
         let name = input::clean(name).to_ascii_lowercase();
-        if let Some(keywords) = libpq::keywords(text).filter(|_| name.contains(' ') || !rest.starts_with("://")) {
-            let mut url = Self::new(Scheme::Postgres, false, "postgres");
-            for (name, value) in keywords? {
+        let begins_like_a_url = !name.contains(' ') && rest.starts_with("://");
+        if !begins_like_a_url && libpq::has_keywords(text) {
+            let mut url = Self::new(Scheme::Postgres, PLAIN, "postgres");
+            for (name, value) in libpq::keywords(text)? {
                 url.add(name, value)?;
             }
             url.take_login()?;
@@ -139,7 +141,7 @@ impl Url {
         url.take_login()?;
         url.path = url.clean_path(path).to_owned();
         match scheme {
-            Scheme::RedisSocket if !authority.is_empty() || url.path.len() < 2 => {
+            Scheme::RedisSocket if !authority.is_empty() || !url.has_path() => {
                 return refuse("does not name the path of a socket; write redis+unix:///run/redis.sock");
             }
             Scheme::RedisSocket => {}
@@ -156,10 +158,19 @@ impl Url {
             _ if name.starts_with("postgresql+") => "postgresql",
             _ => name,
         };
-        let [user, password, path] = Default::default();
-        let (password_file, secrets, hosts, parameters, after_password) = Default::default();
-        let name = name.to_owned();
-        Self { scheme, is_tls, name, user, password, password_file, secrets, hosts, path, parameters, after_password }
+        Self {
+            scheme,
+            is_tls,
+            name: name.to_owned(),
+            user: String::new(),
+            password: String::new(),
+            password_file: None,
+            secrets: None,
+            hosts: Vec::new(),
+            path: String::new(),
+            parameters: Vec::new(),
+            after_password: Vec::new(),
+        }
     }
 
     fn read_query(&mut self, query: &str) -> Result<(), String> {
@@ -212,12 +223,17 @@ impl Url {
             Scheme::ZooKeeper => as_written("the chroot", input::without_line_end(path)),
             Scheme::Postgres | Scheme::RedisSocket => {
                 // Their clients ignore these characters. All others are part of the name of the database or the file.
-                let is_last = self.parameters.is_empty();
-                let path = path.trim_end_matches(|char| matches!(char, '\r' | '\n' | '\t') || is_last && char <= ' ');
-                as_written("the path", path)
+                let ends_the_url = self.parameters.is_empty();
+                let is_ignored = |char| matches!(char, '\r' | '\n' | '\t') || ends_the_url && char <= ' ';
+                as_written("the path", path.trim_end_matches(is_ignored))
             }
             _ => input::clean(path),
         }
+    }
+
+    /// Whether the path has more than its slash.
+    pub(super) fn has_path(&self) -> bool {
+        self.path.len() > "/".len()
     }
 
     pub fn has(&self, name: &str) -> bool {
@@ -233,7 +249,8 @@ impl Url {
     /// Removes a parameter and returns its value.
     pub(super) fn take(&mut self, name: &str) -> Option<String> {
         let at = self.parameters.iter().position(|(known, _)| known == name)?;
-        Some(self.parameters.remove(at).1)
+        let (_, value) = self.parameters.remove(at);
+        Some(value)
     }
 
     /// Removes a parameter whose value is one of a few words, and returns that in lower case.
@@ -258,9 +275,15 @@ impl Url {
         })
     }
 
-    /// Fails if a parameter remains that is not in `left`. `known` are the names that the error suggests.
-    pub(super) fn check_parameters(&self, left: &[&str], known: &str) -> Result<(), String> {
-        let Some((name, _)) = self.parameters.iter().find(|(name, _)| !left.contains(&&**name)) else { return Ok(()) };
+    /// Removes the parameter `strategy` on a store that has only the strategy `name`.
+    pub(super) fn take_only_strategy(&mut self, name: &'static str) -> Result<(), String> {
+        self.take_strategy(&[name], "").map(drop)
+    }
+
+    /// Fails if a parameter remains that is not `passed_on` to the backend. The error suggests the `known` names.
+    pub(super) fn check_parameters(&self, passed_on: &[&str], known: &str) -> Result<(), String> {
+        let unknown = self.parameters.iter().find(|(name, _)| !passed_on.contains(&&**name));
+        let Some((name, _)) = unknown else { return Ok(()) };
         if self.after_password.contains(name) {
             return refuse(&format!("has an unknown parameter after its password; use one of: {known}, and {ENCODE}"));
         }
@@ -286,11 +309,11 @@ impl Url {
         is_redis && self.password.is_empty() && !self.user.is_empty()
     }
 
-    /// The password, and then the other parts of the logins.
-    pub fn login(&mut self) -> impl Iterator<Item = &mut String> {
+    /// The user, and the login for the sentinels.
+    pub fn other_parts_of_logins(&mut self) -> impl Iterator<Item = &mut String> {
         let of_sentinels =
             self.parameters.iter_mut().filter(|(name, _)| [SENTINEL_USER, SENTINEL_PASSWORD].contains(&&**name));
-        [&mut self.password, &mut self.user].into_iter().chain(of_sentinels.map(|(_, value)| value))
+        [&mut self.user].into_iter().chain(of_sentinels.map(|(_, value)| value))
     }
 
     /// The directory of a local store, unless it is the default one.
@@ -354,14 +377,15 @@ impl Url {
     /// The whole URL. It may contain a password.
     pub fn with_password(&self) -> String {
         let encoded = |text| utf8_percent_encode(text, COMPONENT);
+        let has_login_in_parameters = self.hosts.is_empty();
         let login = match (&*self.user, &*self.password) {
-            _ if self.hosts.is_empty() => String::new(),
+            _ if has_login_in_parameters => String::new(),
             ("", "") => String::new(),
             (user, "") => format!("{}@", encoded(user)),
             (user, password) => format!("{}:{}@", encoded(user), encoded(password)),
         };
         let socket_login = [(USER, &self.user), (PASSWORD, &self.password)].into_iter();
-        let socket_login = socket_login.filter(|(_, value)| self.hosts.is_empty() && !value.is_empty());
+        let socket_login = socket_login.filter(|(_, value)| has_login_in_parameters && !value.is_empty());
         let parameters = self.parameters.iter().map(|(name, value)| (&**name, value)).chain(socket_login);
         let separator = match self.scheme {
             Scheme::Local if self.path.is_empty() => "",

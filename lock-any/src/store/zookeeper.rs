@@ -25,7 +25,7 @@ pub struct ZooKeeper {
 
 impl ZooKeeper {
     pub(super) fn read(mut url: Url, limits: Limits) -> Result<Self, String> {
-        url.take_strategy(&["zookeeper"], "")?;
+        url.take_only_strategy("zookeeper")?;
         let mut options = ZooKeeperOptions::new().with_connect_limit(limits.connect);
         if let Some(limit) = limits.request {
             options = options.with_request_limit(limit);
@@ -74,14 +74,20 @@ impl ZooKeeper {
     pub(super) fn fit_session(&mut self, ttl: Duration) {
         /// The protocol counts milliseconds in 31 bits.
         const LONGEST: Duration = Duration::from_secs(24 * 24 * 60 * 60);
+        const FAST_LOGIN: Duration = Duration::from_secs(5);
+        const SLOW_LOGIN: Duration = Duration::from_secs(15);
+        /// The lease that the default session allows.
+        const DEFAULT_LEASE: Duration = Duration::from_secs(15);
+        /// How long a client with a shorter lease stays with a silent server.
+        const SHORT_SILENCE: Duration = Duration::from_secs(3);
 
         // The client gives up a login that takes most of the session timeout, so a slow login needs a longer session.
-        let shortest = self.options.connect_limit.clamp(Duration::from_secs(5), Duration::from_secs(15)) * 2;
+        let shortest = self.options.connect_limit.clamp(FAST_LOGIN, SLOW_LOGIN) * 2;
         let session = ttl.saturating_mul(2).clamp(shortest, LONGEST);
         self.options.connector = self.options.connector.clone().with_session_timeout(session);
-        if ttl < Duration::from_secs(15) {
+        if ttl < DEFAULT_LEASE {
             // With a short lease, the client must leave a silent server sooner to renew in time.
-            self.options.connector = self.options.connector.clone().with_connection_timeout(Duration::from_secs(3));
+            self.options.connector = self.options.connector.clone().with_connection_timeout(SHORT_SILENCE);
         }
     }
 

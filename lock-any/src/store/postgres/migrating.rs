@@ -11,7 +11,7 @@ use lock_core::{Effect, Error, ErrorKind, LockKey, Mode, Release, Result};
 use lock_postgres::Lease;
 use lock_postgres::cli::log_out;
 
-use super::{as_owner, explain_migration, has_code, lacks_tables};
+use super::{UNDEFINED_TABLE, as_owner, explain_migration, has_code, lacks_tables};
 
 #[derive(Debug)]
 pub(super) struct Migrating {
@@ -26,7 +26,7 @@ impl Migrating {
         if error.kind() != ErrorKind::Rejected || !lacks_tables(&error) {
             return Err(error);
         }
-        if has_code(&error, &["42P01"]) {
+        if has_code(&error, &[UNDEFINED_TABLE]) {
             // A restart would fail in the same way, so a candidate waits until somebody else has created them.
             let explain = |error| explain_migration(error).with_effect(Effect::None).with_key(&claim.key).temporary();
             self.lease.migrate().await.map_err(explain)?;

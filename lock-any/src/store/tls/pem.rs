@@ -8,7 +8,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use rustls::{Error, RootCertStore};
 
-use super::{CA, CERTIFICATE, KEY};
+use super::{CA, CERTIFICATE, ClientCertificate, KEY};
 use crate::input;
 
 /// A bundle of all public CAs has about 200 KiB.
@@ -16,14 +16,15 @@ const FILE_LIMIT: usize = 4 << 20;
 
 pub(super) fn read_ca(file: &str) -> Result<String, String> {
     let (text, certificates) = read_certificates(CA, file)?;
-    match RootCertStore::empty().add_parsable_certificates(certificates) {
-        (_, 0) => Ok(text),
-        _ => Err(unusable(CA, file, "a certificate in it is damaged; copy the file again")),
+    let (_valid, damaged) = RootCertStore::empty().add_parsable_certificates(certificates);
+    if damaged > 0 {
+        return Err(unusable(CA, file, "a certificate in it is damaged; copy the file again"));
     }
+    Ok(text)
 }
 
 /// Reads the client certificate and its key. Without `key_file`, the key must be in the certificate's file.
-pub(super) fn read_client(file: &str, key_file: Option<&str>) -> Result<(String, String), String> {
+pub(super) fn read_client(file: &str, key_file: Option<&str>) -> Result<ClientCertificate, String> {
     let (certificate, chain) = read_certificates(CERTIFICATE, file)?;
     let (parameter, key_file) = key_file.map_or((CERTIFICATE, file), |file| (KEY, file));
     // A pipe cannot be read twice.
@@ -32,7 +33,7 @@ pub(super) fn read_client(file: &str, key_file: Option<&str>) -> Result<(String,
         _ if text.contains("ENCRYPTED") => "the key has a passphrase; remove that with `openssl pkey -in FILE`",
         Err(_) => "it contains no private key in PEM; name the file of the key with sslkey=FILE",
         Ok(key) => match CertifiedKey::from_der(chain, key, &*tls::provider().ok_or(tls::NO_PROVIDER)?) {
-            Ok(_) => return Ok((certificate, text)),
+            Ok(_) => return Ok(ClientCertificate { certificate, key: text }),
             Err(Error::InconsistentKeys(_)) => "the key belongs to another certificate; name the matching files",
             Err(Error::InvalidCertificate(_)) => {
                 let problem = "it is damaged or uses X.509 version 1; issue it again, with an extension such as \
@@ -45,6 +46,7 @@ pub(super) fn read_client(file: &str, key_file: Option<&str>) -> Result<(String,
     Err(unusable(parameter, key_file, problem))
 }
 
+/// Returns the text of the file, and the certificates in it.
 fn read_certificates(parameter: &str, file: &str) -> Result<(String, Vec<CertificateDer<'static>>), String> {
     let text = read_pem(parameter, file)?;
     match tls::certificates(text.as_bytes()) {
@@ -65,7 +67,11 @@ fn read_pem(parameter: &str, file: &str) -> Result<String, String> {
 }
 
 fn unusable(parameter: &str, file: &str, problem: &str) -> String {
+    /// One line of a key in PEM.
+    const SHORTEST_KEY: usize = 64;
+
     // A long value may be a key in base64 instead of a file name, so the error must not show it.
-    let name = if Path::new(file).is_relative() && file.len() >= 64 { String::new() } else { format!(" `{file}`") };
+    let may_be_key = Path::new(file).is_relative() && file.len() >= SHORTEST_KEY;
+    let name = if may_be_key { String::new() } else { format!(" `{file}`") };
     format!("cannot use the file{name} of `{parameter}`: {problem}")
 }

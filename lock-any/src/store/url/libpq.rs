@@ -8,16 +8,28 @@ use percent_encoding::utf8_percent_encode;
 use super::{COMPONENT, Scheme, Url, refuse, with_port};
 use crate::input;
 
-/// The parameters of a text like `host=db dbname=shop`, if it has that form.
+/// Whether the text has the form `host=db dbname=shop`.
 #[cfg(feature = "postgres")]
-pub(super) fn keywords(text: &str) -> Option<Result<Vec<(String, String)>, String>> {
-    lock_postgres::cli::has_keywords(text).then(|| lock_postgres::cli::keywords(text).or_else(refuse))
+pub(super) fn has_keywords(text: &str) -> bool {
+    lock_postgres::cli::has_keywords(text)
 }
 
-/// Only recognises the form, so that the error can name the missing feature.
+/// The names and values of the parameters in a text that [`has_keywords`].
+#[cfg(feature = "postgres")]
+pub(super) fn keywords(text: &str) -> Result<Vec<(String, String)>, String> {
+    lock_postgres::cli::keywords(text).or_else(refuse)
+}
+
+/// Recognises the form, so that the error can name the missing feature.
 #[cfg(not(feature = "postgres"))]
-pub(super) fn keywords(text: &str) -> Option<Result<Vec<(String, String)>, String>> {
-    text.split(' ').any(|word| word.starts_with("host=") || word.starts_with("dbname=")).then(|| Ok(Vec::new()))
+pub(super) fn has_keywords(text: &str) -> bool {
+    text.split(' ').any(|word| word.starts_with("host=") || word.starts_with("dbname="))
+}
+
+#[cfg(not(feature = "postgres"))]
+#[allow(clippy::unnecessary_wraps, reason = "it can fail with the feature")]
+pub(super) fn keywords(_text: &str) -> Result<Vec<(String, String)>, String> {
+    Ok(Vec::new())
 }
 
 /// Sets the hosts and the database of `url`, so that it names the same server in any environment. `hosts` is the list
@@ -47,7 +59,8 @@ pub(super) fn locate(url: &mut Url, hosts: &str) -> Result<(), String> {
         Some(list) => list.split(',').collect(),
         None => written_ports,
     };
-    if ports == [""] && variable("PGPORT").is_some_and(|port| port != "5432") {
+    let has_port = ports != [""];
+    if !has_port && variable("PGPORT").is_some_and(|port| port != "5432") {
         tracing::warn!(
             "PGPORT has no effect on a URL with a host, so the locks are kept at port 5432, unlike with psql and \
              lock-postgres; write the port into the URL, the same for all clients"

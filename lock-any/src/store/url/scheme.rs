@@ -1,3 +1,7 @@
+/// Whether a scheme asks for TLS.
+pub(super) const PLAIN: bool = false;
+const TLS: bool = true;
+
 /// The kind of store that a URL begins with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scheme {
@@ -17,24 +21,24 @@ impl Scheme {
     /// The scheme, and whether it asks for TLS.
     pub(super) fn parse(name: &str) -> Option<(Self, bool)> {
         Some(match name {
-            "memory" => (Self::Memory, false),
-            "local" => (Self::Local, false),
-            "redis" | "valkey" => (Self::Redis, false),
-            "rediss" | "valkeys" => (Self::Redis, true),
-            "redis+unix" | "valkey+unix" | "unix" => (Self::RedisSocket, false),
-            "redis-cluster" => (Self::RedisCluster, false),
-            "rediss-cluster" => (Self::RedisCluster, true),
-            "redis-sentinel" => (Self::RedisSentinel, false),
-            "rediss-sentinel" => (Self::RedisSentinel, true),
-            "etcd" => (Self::Etcd, false),
-            "etcds" => (Self::Etcd, true),
-            "zookeeper" | "zk" => (Self::ZooKeeper, false),
-            "zookeepers" => (Self::ZooKeeper, true),
-            "kubernetes" => (Self::Kubernetes, false),
+            "memory" => (Self::Memory, PLAIN),
+            "local" => (Self::Local, PLAIN),
+            "redis" | "valkey" => (Self::Redis, PLAIN),
+            "rediss" | "valkeys" => (Self::Redis, TLS),
+            "redis+unix" | "valkey+unix" | "unix" => (Self::RedisSocket, PLAIN),
+            "redis-cluster" => (Self::RedisCluster, PLAIN),
+            "rediss-cluster" => (Self::RedisCluster, TLS),
+            "redis-sentinel" => (Self::RedisSentinel, PLAIN),
+            "rediss-sentinel" => (Self::RedisSentinel, TLS),
+            "etcd" => (Self::Etcd, PLAIN),
+            "etcds" => (Self::Etcd, TLS),
+            "zookeeper" | "zk" => (Self::ZooKeeper, PLAIN),
+            "zookeepers" => (Self::ZooKeeper, TLS),
+            "kubernetes" => (Self::Kubernetes, PLAIN),
             // The parameter `sslmode` asks for TLS.
-            "postgres" | "postgresql" => (Self::Postgres, false),
-            // SQLAlchemy adds the name of its driver.
-            _ if name.starts_with("postgresql+") => (Self::Postgres, false),
+            "postgres" | "postgresql" => (Self::Postgres, PLAIN),
+            // SQLAlchemy adds the name of its client library.
+            _ if name.starts_with("postgresql+") => (Self::Postgres, PLAIN),
             _ => return None,
         })
     }
