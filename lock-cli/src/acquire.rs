@@ -20,9 +20,10 @@ use lock_core::cli::NO_DANGER;
 use lock_core::{ErrorKind, Lease, LockGuard, LockKey, LockSetGuard, Locks, Mode, Options};
 
 pub(crate) use self::client::Client;
+use self::client::WantedLock;
 use self::report::Report;
+use self::wait::{Ending, Wait, timeout_of};
 pub(crate) use self::wait::{Schedule, Waiter};
-use self::wait::{Wait, timeout_of};
 use crate::failure::{Failure, NOT_OBTAINED, for_users};
 use crate::mode::ModeOptions;
 use crate::store::Store;
@@ -142,9 +143,11 @@ impl AcquireOptions {
         let waits = limit != Some(Duration::ZERO);
         let limit = limit
             .map(|limit| if self.waited.is_zero() { limit } else { timeout_of(limit.saturating_sub(self.waited)) });
+        let as_written = Vec::from_iter(keys.iter().cloned().zip(modes).map(|(key, mode)| WantedLock { key, mode }));
+        // The set puts the locks into the order in which it acquires them.
         let (mut locks, mut enclosed) = (Vec::new(), Vec::new());
-        for lock in client.set(&Vec::from_iter(keys.iter().cloned().zip(modes)))?.locks() {
-            locks.push((lock.key().clone(), lock.mode()));
+        for lock in client.set(&as_written)?.locks() {
+            locks.push(WantedLock { key: lock.key().clone(), mode: lock.mode() });
             if enclosing::blocks(&**client.locks.backend(), lock).await {
                 enclosed.push(lock.key().clone());
             }
@@ -157,11 +160,11 @@ impl AcquireOptions {
         let acquired = wait.run(client).await;
         let backend = client.locks.backend();
         let error = match acquired {
-            Ok(Some(held)) => {
+            Ok(Ending::Acquired(held)) => {
                 self.report_short_session(&**backend, &held);
                 return Ok(held);
             }
-            Ok(None) => return Err(Failure::silent(NOT_OBTAINED)),
+            Ok(Ending::RecordedElsewhere) => return Err(Failure::silent(NOT_OBTAINED)),
             Err(error) => error,
         };
         match error.key().filter(|_| error.kind() == ErrorKind::TimedOut) {
@@ -178,7 +181,7 @@ impl AcquireOptions {
     pub(crate) fn with_conflict_code(&self, outcome: Result<u8, Failure>) -> Result<u8, Failure> {
         match (outcome, self.conflict_exit_code) {
             (Err(failure), Some(code)) if failure.code == NOT_OBTAINED => {
-                if !failure.message.is_empty() {
+                if !failure.is_silent() {
                     tracing::info!("{failure}");
                 }
                 Ok(code)
@@ -202,7 +205,13 @@ impl AcquireOptions {
         }
     }
 
-    async fn not_obtained(&self, backend: &Arc<dyn Backend>, key: &LockKey, count: usize, report: &Report) -> Failure {
+    async fn not_obtained(
+        &self,
+        backend: &Arc<dyn Backend>,
+        key: &LockKey,
+        lock_count: usize,
+        report: &Report,
+    ) -> Failure {
         // If the inspection fails, the message just does not name the holder.
         let found = backend.inspect(key).await.ok();
         let has_changed_hands = found.as_ref().is_some_and(|found| report.has_changed_hands(key, found));
@@ -211,8 +220,9 @@ impl AcquireOptions {
         let holder = holder.unwrap_or_else(|| "another client".to_owned());
         let message = match self.max_wait() {
             // Acquiring many keys can time out even if all of them are free.
-            Some(wait) if count > 1 && !is_known => {
-                format!("the {count} locks were not obtained within {}; use a longer --wait", format_duration(wait))
+            Some(wait) if lock_count > 1 && !is_known => {
+                let wait = format_duration(wait);
+                format!("the {lock_count} locks were not obtained within {wait}; use a longer --wait")
             }
             Some(wait) if has_changed_hands => format!(
                 "`{key}` changed hands, but this command had no turn within {}; held by {holder}; use a longer --wait",

@@ -59,6 +59,12 @@ enum Command {
     Observe(run::ObserveOptions),
 }
 
+/// Why the arguments lead to no command.
+enum NoCommand {
+    HelpOrWrongUsage(clap::Error),
+    PasswordNotHidden(Failure),
+}
+
 /// The definition of the command line without hidden commands, for completions, man pages and errors.
 fn definition() -> clap::Command {
     let all = Arguments::command();
@@ -73,21 +79,26 @@ fn definition() -> clap::Command {
 }
 
 pub(crate) fn run() -> ExitCode {
-    let arguments = store::hide_password_in_arguments().map(|()| Arguments::try_parse());
+    let arguments = match store::hide_password_in_arguments() {
+        Ok(()) => Arguments::try_parse().map_err(NoCommand::HelpOrWrongUsage),
+        Err(failure) => Err(NoCommand::PasswordNotHidden(failure)),
+    };
     let log = match &arguments {
-        Ok(Ok(arguments)) => arguments.log.clone(),
-        _ => LogOptions { json_log: own_arguments().any(|argument| argument == "--json-log"), ..LogOptions::default() },
+        Ok(arguments) => arguments.log.clone(),
+        Err(_) => {
+            LogOptions { json_log: own_arguments().any(|argument| argument == "--json-log"), ..LogOptions::default() }
+        }
     };
     let _flush_on_exit = log::start(&log);
     let outcome = match arguments {
-        Ok(Ok(arguments)) => execute(arguments.command),
-        Ok(Err(error)) => print_help_or_fail(&error),
-        Err(failure) => Err(failure),
+        Ok(arguments) => execute(arguments.command),
+        Err(NoCommand::HelpOrWrongUsage(error)) => print_help_or_fail(&error),
+        Err(NoCommand::PasswordNotHidden(failure)) => Err(failure),
     };
     outcome.map_or_else(
         |failure| {
             match failure.code {
-                _ if failure.message.is_empty() => {}
+                _ if failure.is_silent() => {}
                 // A busy lock is normal for a cron job on several machines. With `--quiet`, only the exit code shows
                 // it.
                 NOT_OBTAINED => tracing::info!("{failure}"),

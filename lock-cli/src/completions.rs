@@ -72,17 +72,21 @@ pub(crate) fn write_man_pages(options: &ManOptions, mut hasp: clap::Command) -> 
             Failure::usage(format!("there is no command `{name}`, so it has no page; see `hasp --help`"))
         })?,
     };
-    output::print(&page(command).1)?;
+    output::print(&page(command).text)?;
     Ok(0)
 }
 
 fn write_page(command: &clap::Command, directory: &Path) -> std::io::Result<()> {
-    let (name, text) = page(command);
-    fs::write(directory.join(name), text)
+    let Page { file_name, text } = page(command);
+    fs::write(directory.join(file_name), text)
 }
 
-/// Returns the file name and the text of a page.
-fn page(command: &clap::Command) -> (String, String) {
+struct Page {
+    file_name: String,
+    text: String,
+}
+
+fn page(command: &clap::Command) -> Page {
     let man = Man::new(command.clone()).manual("Hasp").source(concat!("hasp ", env!("CARGO_PKG_VERSION")));
     let mut text = Vec::new();
     let mut write = || {
@@ -103,7 +107,7 @@ fn page(command: &clap::Command) -> (String, String) {
         Ok::<_, std::io::Error>(())
     };
     write().expect("writing to memory does not fail");
-    (man.get_filename(), String::from_utf8_lossy(&text).into_owned())
+    Page { file_name: man.get_filename(), text: String::from_utf8_lossy(&text).into_owned() }
 }
 
 /// Writes a text with its line breaks. A line such as `Exit codes:` becomes the heading of a section.

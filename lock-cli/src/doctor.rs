@@ -27,7 +27,7 @@ use lock_core::backend::Backend;
 use tracing::instrument::WithSubscriber;
 use tracing::subscriber::NoSubscriber;
 
-use self::finding::{Finding, Report};
+use self::finding::{Finding, Report, Strategy};
 use crate::failure::Failure;
 use crate::store::{Store, StoreOptions};
 use crate::{output, runtime};
@@ -89,13 +89,13 @@ pub(crate) fn run(options: &Options) -> Result<u8, Failure> {
 }
 
 /// The findings about the servers, and the strategies that can use them. `backend` is `None` if connecting has failed.
-async fn check_servers(
-    store: &Store,
-    backend: Option<&dyn Backend>,
-) -> (Vec<Finding>, &'static [(&'static str, &'static str)]) {
+async fn check_servers(store: &Store, backend: Option<&dyn Backend>) -> (Vec<Finding>, &'static [Strategy]) {
     match &store.kind {
         #[cfg(feature = "local")]
-        Kind::Local(kind) => (local::check(kind.folder.as_deref(), backend.is_some()), local::STRATEGIES),
+        Kind::Local(kind) => {
+            let is_open = backend.is_some();
+            (local::check(kind.folder.as_deref(), is_open), local::STRATEGIES)
+        }
         #[cfg(feature = "redis")]
         Kind::Redis(kind) => (redis::check(&kind.server, backend, &kind.access).await, redis::STRATEGIES),
         #[cfg(feature = "redis")]

@@ -5,6 +5,8 @@ use std::env;
 use lock_core::backend::{Backend, Predecessors};
 use lock_core::{Lock, LockGuard};
 
+use crate::holder;
+
 /// Has a line for each of these locks: the key, the fencing token and the label, with tabs between them. Different URLs
 /// can lead to the same store, so a lock is recognised by its label or token instead.
 const ENCLOSING: &str = "HASP_ENCLOSING";
@@ -38,7 +40,7 @@ pub(crate) async fn blocks(backend: &dyn Backend, lock: &Lock) -> bool {
     }
     // If the store fails, the acquisition reports the error.
     let Ok(found) = backend.inspect(key).await else { return false };
-    let is_group = found.holders.is_some();
+    let is_group = holder::is_group(&found);
     if is_group && (Predecessors { writers: 0, others: candidates.len() }).admit(lock.mode()) {
         return false;
     }

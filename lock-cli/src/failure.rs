@@ -17,6 +17,9 @@ pub(crate) const NOT_OBTAINED: u8 = 75;
 /// The lock was lost. `EX_PROTOCOL` has this number, but nothing here uses it in that sense.
 pub(crate) const LOST: u8 = 76;
 
+/// For [`is_worth_retrying`]: the store has accepted requests of this process before, so a refusal may pass.
+pub(crate) const HAS_WORKED: bool = true;
+
 /// An error that ends the program: one sentence that names the fix, and the exit code.
 #[derive(Clone, Debug)]
 pub(crate) struct Failure {
@@ -38,7 +41,7 @@ impl Failure {
 
     /// Whether a program that has connected, and runs until it is stopped, tries again.
     pub(crate) fn is_worth_retrying(&self) -> bool {
-        self.cause.as_ref().is_some_and(|cause| is_worth_retrying(cause, true))
+        self.cause.as_ref().is_some_and(|cause| is_worth_retrying(cause, HAS_WORKED))
     }
 
     /// Whether a restart may bring a login that the store accepts.
@@ -49,6 +52,10 @@ impl Failure {
     /// Ends the program without a message.
     pub(crate) fn silent(code: u8) -> Self {
         Self::new(code, "")
+    }
+
+    pub(crate) fn is_silent(&self) -> bool {
+        self.message.is_empty()
     }
 
     /// The operating system does not allow what `hasp` needs.

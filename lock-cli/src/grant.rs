@@ -12,6 +12,9 @@ use crate::failure::{Failure, LOST};
 use crate::store::{Store, StoreOptions};
 use crate::{duration, holder, key, runtime};
 
+/// Kubernetes reports the time of the write and the current time in whole seconds, perhaps from two clocks.
+const ROUNDING: Duration = Duration::from_secs(2);
+
 const CHECK_HELP: &str = r#"Examples:
   hasp check deploy --token "$token" || exit
 
@@ -86,8 +89,7 @@ pub(crate) fn check(options: &CheckOptions) -> Result<u8, Failure> {
         let found = find(backend, key, *token).await?;
         let Some(needed) = options.needed else { return Ok(()) };
         let unknown = || Failure::usage("this store does not report when a lease ends; leave out --for");
-        // Kubernetes reports the time of the write and the current time in whole seconds, perhaps from two clocks.
-        let uncertainty = store.clock_margin().map(|margin| margin.saturating_add(Duration::from_secs(2)));
+        let uncertainty = store.clock_margin().map(|margin| margin.saturating_add(ROUNDING));
         let stored = found.remaining.ok_or_else(unknown)?.saturating_sub(uncertainty.unwrap_or_default());
         let left = sent_at.saturating_add(stored.saturating_sub(drift(stored))).remaining();
         if left < needed {
@@ -120,7 +122,7 @@ pub(crate) async fn find(backend: &dyn Backend, key: &LockKey, token: FencingTok
         return Err(lost(key, token, "it was released, or its lease has ended"));
     }
     // The token may belong to a member of the group, unless it is lower than the group's token.
-    if found.holders.is_some() && found.fencing_token <= Some(token) {
+    if holder::is_group(&found) && found.fencing_token <= Some(token) {
         let message = format!("a group holds `{key}`, and a token cannot identify one of its holders; use `hasp run`");
         return Err(Failure::usage(message));
     }

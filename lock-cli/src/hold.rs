@@ -84,7 +84,8 @@ pub(crate) fn run(options: &Options) -> Result<u8, Failure> {
         SigSet::from_iter(signals::INTERRUPTING).thread_block().expect("the arguments are valid");
     }
     let outcome = runtime::block_on(async {
-        let mut end = End::listen(options.detach.is_none() && input_can_close())?;
+        let reads_input = options.detach.is_none() && input_can_close();
+        let mut end = End::listen(reads_input)?;
         let backend = tokio::select! {
             backend = store.connect() => backend?,
             reason = end.reached() => return reason.before_the_lock(&options.key),
@@ -94,20 +95,20 @@ pub(crate) fn run(options: &Options) -> Result<u8, Failure> {
             return Err(Failure::usage("on this store a lock ends with its process; leave out --detach"));
         }
         let mut client = options.acquire.client(&store, backend, &options.acquire.label("hasp hold", process::id()));
-        let acquired = tokio::select! {
+        let waited = tokio::select! {
             acquired = options.acquire.acquire(&mut client, slice::from_ref(&options.key), Waiter::Ordinary) => {
-                acquired.map(|held| Ok(held.into_guards().remove(0)))
+                acquired.map_or_else(Waited::Failed, |held| Waited::Acquired(held.into_guards().remove(0)))
             },
-            reason = end.reached() => Ok(Err(reason)),
+            reason = end.reached() => Waited::Interrupted(reason),
         };
         let locks = &client.locks;
-        let outcome = match acquired {
-            Ok(Ok(guard)) => match options.detach {
+        let outcome = match waited {
+            Waited::Acquired(guard) => match options.detach {
                 Some(time) => detach(locks, &store, guard, time).await,
                 None => return hold(locks, guard, options.acquire.max_hold, &mut end).await,
             },
-            Ok(Err(reason)) => reason.before_the_lock(&options.key),
-            Err(failure) => Err(failure),
+            Waited::Interrupted(reason) => reason.before_the_lock(&options.key),
+            Waited::Failed(failure) => Err(failure),
         };
         acquire::shut_down(locks).await;
         outcome
@@ -120,7 +121,7 @@ async fn hold(locks: &Locks, guard: LockGuard, max_hold: Option<Duration>, end: 
     let key = guard.key().clone();
     let lost = |reason: LossReason| Err(Failure::new(LOST, format!("`{key}` is lost: {reason}; stop the work")));
     // At most a third of the lease, so that a renewal has been tried before the lock is given up.
-    let (watch, margin) = (guard.watch(), GRACE.min(acquire::granted_ttl(&guard, max_hold) / 3));
+    let (watch, grace) = (guard.watch(), GRACE.min(acquire::granted_ttl(&guard, max_hold) / 3));
     let token = guard.fencing_token().map_or_else(|| "-".to_owned(), |token| token.to_string());
     if let Err(failure) = output::print(&format!("{token} {}\n", process::id())) {
         acquire::shut_down(locks).await;
@@ -130,10 +131,10 @@ async fn hold(locks: &Locks, guard: LockGuard, max_hold: Option<Duration>, end: 
         tracing::info!("`{key}` is held until Ctrl-C");
     }
     let not_renewed = async {
-        watch.expires_within(margin).await;
+        watch.expires_within(grace).await;
         // Near the end of `--max-hold`, the lease runs out although no renewal has failed, and `lost` reports that. The
-        // margin is doubled because the lock's own count began before `max_hold_ends` was calculated.
-        if max_hold_ends.is_some_and(|end| end.remaining() < margin * 2) {
+        // grace is doubled because the lock's own count began before `max_hold_ends` was calculated.
+        if max_hold_ends.is_some_and(|end| end.remaining() < grace * 2) {
             std::future::pending::<()>().await;
         }
     };
@@ -204,14 +205,23 @@ async fn detach(locks: &Locks, store: &Store, guard: LockGuard, time: Duration) 
 /// On Kubernetes, a delayed release drops the clock margin, because it assumes that the work is over. But here the
 /// script keeps working. An ordinary renewal restores the margin, and its lease also outlives this process.
 async fn keep_clock_margin(backend: &dyn Backend, grant: &Grant, time: Duration) -> lock_core::Result<()> {
+    const PAUSE: Duration = Duration::from_millis(200);
+
     let renewal = [Renew::new(grant, time.max(backend.guarantees().min_ttl))];
     let give_up_at = Moment::now().saturating_add(lock_core::Options::new().unavailable_after);
     loop {
         match backend.renew(&renewal).await.remove(0) {
-            Err(error) if error.is_temporary() && Moment::now() < give_up_at => sleep(Duration::from_millis(200)).await,
+            Err(error) if error.is_temporary() && Moment::now() < give_up_at => sleep(PAUSE).await,
             renewed => return renewed.map(drop),
         }
     }
+}
+
+/// How the wait for the lock has ended.
+enum Waited {
+    Acquired(LockGuard),
+    Interrupted(Reason),
+    Failed(Failure),
 }
 
 /// What ends the hold.

@@ -40,6 +40,11 @@ pub(crate) fn name(found: &Inspection) -> String {
     }
 }
 
+/// Whether readers or permits hold the lock. Only for such a group does a store count the holders.
+pub(crate) const fn is_group(found: &Inspection) -> bool {
+    found.holders.is_some()
+}
+
 /// Returns the label of the holder, or the size of a group.
 pub(crate) fn label_of(found: &Inspection) -> Option<String> {
     found.holders.map(|holders| format!("a group of {holders}")).or_else(|| found.label.as_deref().map(printable))

@@ -39,6 +39,9 @@ Exit codes:
   64  wrong usage
   69  the store cannot be reached, or refuses the request";
 
+/// The exit code of `--exit-code` if no lock is held.
+const NONE_HELD: u8 = 1;
+
 /// Show who holds a lock, and how many clients wait for it
 ///
 /// A field that the store does not report is `-`, or `null` in JSON. For a shared lock, the column HOLDER and the JSON
@@ -88,12 +91,13 @@ pub(crate) fn run(options: &Options) -> Result<u8, Failure> {
             databases: databases::Databases::of(&store.kind, &*backend),
         };
         if options.watch {
-            return watch::run(reader, prefix.is_none(), options.json).await;
+            let are_named = prefix.is_none();
+            return watch::run(reader, are_named, options.json).await;
         }
         let locks = reader.read().await?;
         runtime::close(&backend).await;
         output::print(&if options.json { LockState::json(&locks) } else { LockState::table(&locks) })?;
         let is_held = locks.iter().any(|lock| lock.found.held);
-        Ok(u8::from(options.exit_code && !is_held))
+        Ok(if options.exit_code && !is_held { NONE_HELD } else { 0 })
     })
 }

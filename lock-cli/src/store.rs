@@ -58,8 +58,8 @@ impl Store {
             .and_then(|()| Kind::read(&urls, is_redlock, &mut limits))
             .map_err(|message| sources.blame_url(Failure::usage(message)))?;
         let store = Self { urls, is_redlock, sources, limits, kind };
-        if store.urls[0].scheme == Scheme::ZooKeeper
-            && let Some((_, extras)) = store.login_extras()
+        if store.scheme() == Scheme::ZooKeeper
+            && let Some(CleanLogin { extras, .. }) = store.clean_login()
         {
             tracing::warn!("{extras}, so ZooKeeper treats it as another login; correct it");
         }
@@ -72,8 +72,8 @@ impl Store {
     pub(crate) async fn connect(&mut self) -> Result<Arc<dyn Backend>, Failure> {
         let mut connected = self.connect_as_written().await;
         if connected.as_ref().is_err_and(is_refused_login)
-            && self.urls[0].scheme != Scheme::ZooKeeper
-            && let Some((urls, extras)) = self.login_extras()
+            && self.scheme() != Scheme::ZooKeeper
+            && let Some(CleanLogin { urls, extras }) = self.clean_login()
         {
             let sources = self.sources.clone();
             let read = || Self::new(urls, self.is_redlock, self.limits, sources);
@@ -109,10 +109,20 @@ impl Store {
         }
     }
 
-    /// If a user or a password has invisible characters or quotes around it, returns the cleaned URLs and a
-    /// description.
-    fn login_extras(&self) -> Option<(Vec<Url>, String)> {
-        let (mut urls, mut found) = (self.urls.clone(), None);
+    /// For a Redlock, this is the scheme of its first node.
+    fn scheme(&self) -> Scheme {
+        self.urls[0].scheme
+    }
+
+    /// Returns `None` if no user and no password has invisible characters or quotes around it.
+    fn clean_login(&self) -> Option<CleanLogin> {
+        let (mut urls, mut extras) = (self.urls.clone(), None);
+        let mut clean = |text: &mut String, what: &str, source: &str| {
+            if input::clean(text) != text {
+                extras = extras.take().or_else(|| Some(format!("{what} in {source} {}", input::extras(text)?)));
+                *text = input::clean(text).to_owned();
+            }
+        };
         for url in &mut urls {
             let mut source = &*self.sources.password;
             if url.scheme == Scheme::Postgres && url.password.is_empty() {
@@ -123,13 +133,12 @@ impl Store {
             if let Some(file) = &mut url.password_file {
                 file.needs_cleaning |= input::clean(&url.password) != url.password;
             }
-            for (at, text) in url.login().enumerate().filter(|(_, text)| input::clean(text) != *text) {
-                let (what, source) = if at == 0 { ("the password", source) } else { ("a login", &*self.sources.url) };
-                found = found.or_else(|| Some(format!("{what} in {source} {}", input::extras(text)?)));
-                *text = input::clean(text).to_owned();
+            clean(&mut url.password, "the password", source);
+            for part in url.other_parts_of_logins() {
+                clean(part, "a login", &self.sources.url);
             }
         }
-        Some((urls, found?))
+        Some(CleanLogin { urls, extras: extras? })
     }
 
     /// How far the clocks of the servers may differ, on a store whose clients decide when a lease has ended.
@@ -166,6 +175,13 @@ impl fmt::Debug for Store {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Store").field(&self.url_without_password()).finish()
     }
+}
+
+/// The URLs of a store without the invisible characters and quotes around their users and passwords.
+struct CleanLogin {
+    urls: Vec<Url>,
+    /// Describes the first of them, as in "the password in `HASP_PASSWORD` ends with a space".
+    extras: String,
 }
 
 /// A refused certificate counts too, because a stray character in the user's name keeps it from matching.

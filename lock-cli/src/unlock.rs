@@ -97,7 +97,8 @@ pub(crate) fn run(options: &Options) -> Result<u8, Failure> {
         runtime::close(&backend).await;
         // If the release has succeeded, a failure of the inspection after it does not matter.
         let now = if released == Release::Released { now.unwrap_or_default() } else { now? };
-        if released == Release::NotHeld && now.held && !(now.blocked_by.is_some() && now.has_grant_of(&shown)) {
+        let is_kept_beyond_its_lease = now.blocked_by.is_some() && now.has_grant_of(&shown);
+        if released == Release::NotHeld && now.held && !is_kept_beyond_its_lease {
             let message =
                 format!("`{key}` has passed on to {}; to take it away, run this command again", describe(&now));
             return Err(Failure::new(UNCHANGED, message));

@@ -12,6 +12,12 @@ use tracing::subscriber::NoSubscriber;
 /// The time allowed for a shutdown, unless the request timeout is longer. `docker stop` kills after 10 s.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// A lock that a command asks for.
+pub(super) struct WantedLock {
+    pub(super) key: LockKey,
+    pub(super) mode: Mode,
+}
+
 /// The locks of this process.
 pub(crate) struct Client {
     /// A waiter replaces them when it disconnects. Keep no clone or lock across an acquisition, because that would keep
@@ -32,8 +38,8 @@ impl Client {
         self.options.label.as_deref().unwrap_or_default()
     }
 
-    pub(super) fn set(&self, locks: &[(LockKey, Mode)]) -> Result<LockSet> {
-        let each = locks.iter().map(|(key, mode)| self.locks.lock(key).map(|lock| lock.with_mode(*mode)));
+    pub(super) fn set(&self, locks: &[WantedLock]) -> Result<LockSet> {
+        let each = locks.iter().map(|WantedLock { key, mode }| self.locks.lock(key).map(|lock| lock.with_mode(*mode)));
         self.locks.all(each.collect::<Result<Vec<_>>>()?)
     }
 

@@ -7,7 +7,7 @@ use lock_core::cli::{LONGEST_OUTAGE, NO_DANGER, is_worth_retrying};
 use lock_core::{ErrorKind, Result};
 use tokio::time::{Instant, sleep};
 
-use crate::failure::for_users;
+use crate::failure::{HAS_WORKED, for_users};
 
 /// The timeout of each acquisition during an outage. It is long enough for a slow store.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -40,7 +40,9 @@ pub(super) async fn retry<T>(is_standby: bool, acquire: impl AsyncFn(Option<Dura
         loop {
             match acquire(Some(ATTEMPT_TIMEOUT)).await {
                 Err(error) if error.kind() == ErrorKind::TimedOut => break,
-                Err(error) if is_worth_retrying(&error, true) && Instant::now() < give_up_at => sleep(PAUSE).await,
+                Err(error) if is_worth_retrying(&error, HAS_WORKED) && Instant::now() < give_up_at => {
+                    sleep(PAUSE).await;
+                }
                 acquired => return acquired,
             }
         }

@@ -11,6 +11,8 @@ use lock_core::Moment;
 use lock_core::backend::{Inspection, WakeUp};
 use lock_core::cli::LONGEST_OUTAGE;
 
+use crate::holder::is_group;
+
 /// How long a waiter stays connected behind one holder. cron starts a job at most once in this time.
 const LONG_IDLE: Duration = Duration::from_secs(60);
 
@@ -42,10 +44,15 @@ pub(super) struct PollPolicy {
     /// The value of `--wait`.
     max_wait: Option<Duration>,
     end: Option<Moment>,
-    /// The last holder, and when it was first seen.
-    holder: Option<(Inspection, Moment)>,
+    last_holder: Option<Holder>,
     missed_turns: u64,
+    /// Whether the waiter has earned a connection for the rest of its wait.
     stays: bool,
+}
+
+struct Holder {
+    found: Inspection,
+    first_seen: Moment,
 }
 
 impl PollPolicy {
@@ -53,7 +60,7 @@ impl PollPolicy {
     pub(super) fn new(wake_up: WakeUp, keep: Option<Duration>, max_wait: Option<Duration>) -> Self {
         let start = Moment::now();
         let end = max_wait.map(|max_wait| start.saturating_add(max_wait));
-        Self { wake_up, keep, start, max_wait, end, holder: None, missed_turns: 0, stays: false }
+        Self { wake_up, keep, start, max_wait, end, last_holder: None, missed_turns: 0, stays: false }
     }
 
     /// Ends the wait at `end`, unless `--wait` ends it sooner.
@@ -72,15 +79,17 @@ impl PollPolicy {
             return false;
         }
         let held_for = self.note_holder(found);
-        let has_few_waiters = found.waiters.map(|waiters| waiters <= self.max_connected());
+        // Both are false on a store that does not count its waiters.
+        let has_few_waiters = found.waiters.is_some_and(|waiters| waiters <= self.max_connected());
+        let has_many_waiters = found.waiters.is_some_and(|waiters| waiters > self.max_connected());
         let places = if self.max_wait.is_some() { MAX_CONNECTED } else { MAX_QUEUED };
         self.stays |= self.wake_up == WakeUp::Queue && found.waiters.is_some_and(|waiters| waiters <= places);
-        self.stays |= self.missed_turns > 0 && has_few_waiters == Some(true);
-        let is_contested = self.missed_turns > 0 || has_few_waiters == Some(false);
-        let enough =
-            if self.keep.is_some() && self.max_wait.is_none() && !is_contested { SHORT_IDLE } else { LONG_IDLE };
+        self.stays |= self.missed_turns > 0 && has_few_waiters;
+        let is_contested = self.missed_turns > 0 || has_many_waiters;
+        let is_scheduled = self.keep.is_some();
+        let max_idle = if is_scheduled && self.max_wait.is_none() && !is_contested { SHORT_IDLE } else { LONG_IDLE };
         // A writer behind a group stays connected, because only its place in the queue keeps new readers out.
-        !self.stays_connected() && found.holders.is_none() && held_for >= enough
+        !self.stays_connected() && !is_group(found) && held_for >= max_idle
     }
 
     /// Notes what a poll has found, and returns whether the waiter should keep that connection and try to acquire.
@@ -127,9 +136,12 @@ impl PollPolicy {
 
     /// Notes the holder in `found`, and returns the time since this waiter first saw it.
     fn note_holder(&mut self, found: &Inspection) -> Duration {
-        self.missed_turns += u64::from(self.holder.take_if(|(last, _)| !found.has_grant_of(last)).is_some());
-        let (_, since) = self.holder.get_or_insert_with(|| (found.clone(), Moment::now()));
-        Moment::now().saturating_duration_since(*since)
+        let has_changed_hands = self.last_holder.take_if(|last| !found.has_grant_of(&last.found)).is_some();
+        if has_changed_hands {
+            self.missed_turns += 1;
+        }
+        let holder = self.last_holder.get_or_insert_with(|| Holder { found: found.clone(), first_seen: Moment::now() });
+        Moment::now().saturating_duration_since(holder.first_seen)
     }
 }
 

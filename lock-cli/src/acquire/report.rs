@@ -23,7 +23,13 @@ pub(super) struct Report {
     /// The first holder of each key that the waiter has seen.
     first_seen: HashMap<LockKey, Inspection>,
     next_check: Instant,
-    printed: Option<(String, Instant)>,
+    printed: Option<Printed>,
+}
+
+/// The last message.
+struct Printed {
+    message: String,
+    at: Instant,
 }
 
 impl Report {
@@ -38,18 +44,22 @@ impl Report {
             return;
         }
         if let Some(message) = self.describe(backend).await
-            && self.printed.as_ref().is_none_or(|(last, at)| *last != message || at.elapsed() >= REPEAT_INTERVAL)
+            && !self.has_just_printed(&message)
         {
             tracing::info!("{message}");
-            self.printed = Some((message, Instant::now()));
+            self.printed = Some(Printed { message, at: Instant::now() });
         }
         self.next_check = Instant::now() + CHECK_INTERVAL;
+    }
+
+    fn has_just_printed(&self, message: &str) -> bool {
+        self.printed.as_ref().is_some_and(|last| last.message == message && last.at.elapsed() < REPEAT_INTERVAL)
     }
 
     /// Whether the grant of `key` in `found` differs from the first one that the waiter saw.
     pub(super) fn has_changed_hands(&self, key: &LockKey, found: &Inspection) -> bool {
         // A group keeps the lock while its members change, so that is not a hand-over.
-        self.first_seen.get(key).is_some_and(|first| first.holders.is_none() && !found.has_grant_of(first))
+        self.first_seen.get(key).is_some_and(|first| !holder::is_group(first) && !found.has_grant_of(first))
     }
 
     /// Names the lock for which a set waits. The set already holds the earlier locks, so this is the first lock with
@@ -68,7 +78,7 @@ impl Report {
             }
         }
         let is_other = |found: &Inspection| {
-            found.holders.is_none() && found.label.as_deref().is_some_and(|other| other != self.label)
+            !holder::is_group(found) && found.label.as_deref().is_some_and(|other| other != self.label)
         };
         match (held.iter().find(|(_, found)| is_other(found)), &held[..]) {
             (Some((key, found)), _) | (None, [(key, found)]) => {

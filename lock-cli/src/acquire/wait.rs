@@ -5,14 +5,14 @@ use std::time::Duration;
 use lock_any::advice::remedy;
 use lock_core::backend::Backend;
 use lock_core::cli::{NO_DANGER, is_worth_retrying};
-use lock_core::{Error, LockKey, LockSetGuard, Mode, Moment, Remedy, Result};
+use lock_core::{Error, LockKey, LockSetGuard, Moment, Remedy, Result};
 use tokio::time::sleep;
 
-use super::client::Client;
+use super::client::{Client, WantedLock};
 use super::outage;
 use super::poll_policy::PollPolicy;
 use super::report::{self, Report};
-use crate::failure::for_users;
+use crate::failure::{HAS_WORKED, for_users};
 
 /// How long a waiter waits before it first inspects the holder. A scheduled run also checks for its record this often.
 const FIRST_CHECK: Duration = Duration::from_secs(1);
@@ -37,13 +37,20 @@ pub(crate) struct Schedule {
 
 pub(super) struct Wait<'a> {
     /// In the order in which a set acquires them.
-    locks: &'a [(LockKey, Mode)],
+    locks: &'a [WantedLock],
     max_wait: Option<Duration>,
     schedule: Option<&'a Schedule>,
     is_standby: bool,
     /// `None` if the waiter must stay connected.
     policy: Option<PollPolicy>,
     pub(super) report: Report,
+}
+
+/// How a wait has ended without an error.
+pub(super) enum Ending {
+    Acquired(LockSetGuard),
+    /// Another machine has recorded the run.
+    RecordedElsewhere,
 }
 
 /// What a waiter does after a look at the store.
@@ -56,34 +63,29 @@ enum Next {
 }
 
 impl<'a> Wait<'a> {
-    pub(super) fn new(
-        client: &Client,
-        locks: &'a [(LockKey, Mode)],
-        max_wait: Option<Duration>,
-        who: Waiter<'a>,
-    ) -> Self {
+    pub(super) fn new(client: &Client, locks: &'a [WantedLock], max_wait: Option<Duration>, who: Waiter<'a>) -> Self {
         let schedule = if let Waiter::Scheduled(schedule) = who { Some(schedule) } else { None };
         let latest_start = schedule.and_then(|schedule| schedule.latest_start);
         let is_standby = matches!(who, Waiter::Standby);
         // Readers and permits are served in order, so they stay connected to keep their places.
-        let may_poll = client.may_disconnect() && locks[0].1.is_exclusive() && !is_standby;
+        let may_poll = client.may_disconnect() && locks[0].mode.is_exclusive() && !is_standby;
         let (wake_up, keep) = (client.locks.backend().guarantees().wake_up, schedule.map(|schedule| schedule.keep));
         let policy = may_poll.then(|| PollPolicy::new(wake_up, keep, max_wait).until(latest_start));
-        let report = Report::new(locks.iter().map(|(key, _)| key.clone()).collect(), client.label());
+        let report = Report::new(locks.iter().map(|lock| lock.key.clone()).collect(), client.label());
         Self { locks, max_wait, schedule, is_standby, policy, report }
     }
 
-    /// Returns the locks, or `None` if another machine has recorded the run. Cancel safe.
-    pub(super) async fn run(&mut self, client: &mut Client) -> Result<Option<LockSetGuard>> {
+    /// Waits until it has the locks, or no longer needs them. Cancel safe.
+    pub(super) async fn run(&mut self, client: &mut Client) -> Result<Ending> {
         let (start, mut max_wait) = (Moment::now(), self.max_wait);
         loop {
             let next = tokio::select! {
                 biased;
-                acquired = acquire(client, self.locks, max_wait, self.is_standby) => return acquired.map(Some),
+                acquired = acquire(client, self.locks, max_wait, self.is_standby) => return acquired.map(Ending::Acquired),
                 next = self.watch(client) => next,
             };
             if next == Next::Skip || self.poll(client).await? == Next::Skip {
-                return Ok(None);
+                return Ok(Ending::RecordedElsewhere);
             }
             max_wait = self.max_wait.map(|max_wait| timeout_of(start.saturating_add(max_wait).remaining()));
         }
@@ -92,7 +94,7 @@ impl<'a> Wait<'a> {
     /// Runs alongside an acquisition, and returns when the waiter should poll or skip its run instead. It ignores
     /// errors of the store, because the acquisition reports them.
     async fn watch(&mut self, client: &Client) -> Next {
-        let backend = &**client.locks.backend();
+        let (backend, first_key) = (&**client.locks.backend(), self.first_key());
         sleep(FIRST_CHECK).await;
         loop {
             if let Ok(true) = self.is_recorded(backend).await {
@@ -100,7 +102,7 @@ impl<'a> Wait<'a> {
             }
             self.report.log_holder(backend).await;
             if let Some(policy) = self.policy.as_mut().filter(|policy| !policy.stays_connected())
-                && let Ok(found) = backend.inspect(&self.locks[0].0).await
+                && let Ok(found) = backend.inspect(first_key).await
                 // This waiter may hold the first lock itself, and wait for a later one.
                 && found.label.as_deref() != Some(client.label())
                 && policy.should_disconnect(&found)
@@ -135,7 +137,7 @@ impl<'a> Wait<'a> {
         if self.is_recorded(backend).await? {
             return Ok(Next::Skip);
         }
-        let found = backend.inspect(&self.locks[0].0).await?;
+        let found = backend.inspect(self.first_key()).await?;
         if self.policy.as_mut().is_none_or(|policy| policy.should_reconnect(&found)) {
             return Ok(Next::Acquire);
         }
@@ -150,8 +152,13 @@ impl<'a> Wait<'a> {
             tracing::warn!(name: NO_DANGER, "{}; waiting for the store", for_users(&error));
             Moment::now()
         });
-        let longest = self.policy.as_ref().map(|policy| policy.longest_outage(is_worth_retrying(&error, true)));
+        let longest = self.policy.as_ref().map(|policy| policy.longest_outage(is_worth_retrying(&error, HAS_WORKED)));
         if since.saturating_add(longest.unwrap_or_default()).remaining().is_zero() { Err(error) } else { Ok(()) }
+    }
+
+    /// The lock that the set acquires first. A waiter may poll only while it waits for this one.
+    fn first_key(&self) -> &'a LockKey {
+        &self.locks[0].key
     }
 
     async fn is_recorded(&self, backend: &dyn Backend) -> Result<bool> {
@@ -162,7 +169,7 @@ impl<'a> Wait<'a> {
 
 async fn acquire(
     client: &Client,
-    locks: &[(LockKey, Mode)],
+    locks: &[WantedLock],
     max_wait: Option<Duration>,
     is_standby: bool,
 ) -> Result<LockSetGuard> {
@@ -177,5 +184,10 @@ async fn acquire(
 /// The timeout of an acquisition, in whole milliseconds because errors name it. If the store might not answer in the
 /// time that is left, it is zero, which means one full attempt.
 pub(super) fn timeout_of(rest: Duration) -> Duration {
-    if rest.as_secs() < 2 { Duration::ZERO } else { Duration::new(rest.as_secs(), rest.subsec_millis() * 1_000_000) }
+    const TIME_TO_ANSWER: Duration = Duration::from_secs(2);
+
+    if rest < TIME_TO_ANSWER {
+        return Duration::ZERO;
+    }
+    Duration::from_secs(rest.as_secs()) + Duration::from_millis(rest.subsec_millis().into())
 }

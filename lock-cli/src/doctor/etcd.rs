@@ -4,6 +4,7 @@ mod member;
 mod space;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -11,14 +12,16 @@ use lock_etcd::EtcdOptions;
 
 use self::member::{Member, host};
 use super::failover::Failover;
-use super::finding::Finding;
+use super::finding::{Finding, Strategy};
 
 /// The checks that need the state of a member.
 const CHECKS: [&str; 7] = ["topology", "version", "leader", "space", "quota", "compaction", "persistence"];
 
-/// The strategies that can use etcd, and what is special about each.
-pub(super) const STRATEGIES: &[(&str, &str)] =
-    &[("etcd", "waiters get it in order, and fencing tokens grow, unless the data is lost or restored")];
+/// The strategies that can use etcd.
+pub(super) const STRATEGIES: &[Strategy] = &[Strategy {
+    name: "etcd",
+    special: "waiters get it in order, and fencing tokens grow, unless the data is lost or restored",
+}];
 
 pub(super) async fn check(endpoints: &[String], options: &EtcdOptions) -> Vec<Finding> {
     let asked = join_all(endpoints.iter().map(|endpoint| Member::connect(endpoint, options))).await;
@@ -51,7 +54,7 @@ pub(super) async fn check(endpoints: &[String], options: &EtcdOptions) -> Vec<Fi
 /// `answered` of the `named` endpoints have answered, and `members` are those of them that belong to this cluster.
 async fn check_cluster(members: &[Member], named: usize, answered: usize, options: &EtcdOptions) -> Vec<Finding> {
     // A learner refuses most requests, and a member without a leader answers some of them late or never.
-    let asked = members.iter().min_by_key(|member| (member.status.is_learner(), member.status.leader() == 0));
+    let asked = members.iter().min_by_key(|member| (member.status.is_learner(), !member.has_leader()));
     let asked = asked.expect("a cluster is known by the answer of a member");
     let key = format!("{}%doctor", options.prefix);
     let (voters, alarms, quota, compaction, failover) = tokio::join!(
@@ -61,7 +64,7 @@ async fn check_cluster(members: &[Member], named: usize, answered: usize, option
         space::compaction(asked, &key),
         failover(asked, options.request_limit)
     );
-    let (led, leaderless): (Vec<_>, Vec<_>) = members.iter().partition(|member| member.status.leader() != 0);
+    let (led, leaderless): (Vec<_>, Vec<_>) = members.iter().partition(|member| member.has_leader());
     let working: BTreeSet<_> =
         led.iter().filter(|member| !member.status.is_learner()).map(|member| member.id()).collect();
     let mut findings = vec![match &voters {
@@ -129,7 +132,7 @@ async fn failover(member: &Member, request_limit: Duration) -> Finding {
 
     // A follower waits for up to two timeouts. With one more for the election, that is two shortest leases.
     let after = |shortest: Duration| Failover::new(shortest.saturating_mul(2), request_limit);
-    // The lease has no keys, and expires by itself.
+    // etcd raises a ttl of one second to its shortest lease. That lease has no keys, and expires by itself.
     match member.ask(member.client.clone().lease_grant(1, None)).await {
         Ok(lease) => {
             let shortest = Duration::from_secs(lease.ttl().unsigned_abs());
@@ -164,9 +167,12 @@ fn topology(count: usize, working: usize, named: usize, answered: usize) -> Find
 /// (etcd-io/etcd#15247). A single member has no successor. If the number of `voters` is unknown, the number of `named`
 /// endpoints serves as an estimate.
 fn version(found: &str, voters: Option<usize>, named: usize) -> Finding {
-    let mut parts = found.split(['.', '-']).map(|part| part.parse::<u32>().unwrap_or(0));
-    let parts = [(); 3].map(|()| parts.next().unwrap_or(0));
-    let has_flaw = parts < [3, 4, 31] || ([3, 5, 0]..[3, 5, 13]).contains(&parts);
+    const FIXED_IN_3_4: [u32; 3] = [3, 4, 31];
+    const FLAWED_IN_3_5: Range<[u32; 3]> = [3, 5, 0]..[3, 5, 13];
+
+    let mut numbers = found.split(['.', '-']).map(|part| part.parse::<u32>().unwrap_or(0));
+    let version = [(); 3].map(|()| numbers.next().unwrap_or(0));
+    let has_flaw = version < FIXED_IN_3_4 || FLAWED_IN_3_5.contains(&version);
     if has_flaw && voters.is_none() && named == 1 {
         let meaning = "if it has several members, a leader that was paused may end leases that are still renewed";
         return Finding::note("version", found, meaning).fix("upgrade to 3.4.31, 3.5.13 or newer");

@@ -100,6 +100,13 @@ pub(super) fn merged(of_servers: Vec<(String, Vec<Finding>)>) -> Vec<Finding> {
     merged
 }
 
+/// A strategy that can use a store.
+pub(super) struct Strategy {
+    pub(super) name: &'static str,
+    /// What it guarantees besides one holder at a time.
+    pub(super) special: &'static str,
+}
+
 /// The result for a whole store.
 #[derive(Debug, Serialize)]
 pub(super) struct Report {
@@ -114,8 +121,7 @@ pub(super) struct Report {
 }
 
 impl Report {
-    /// `strategies` are names, and what is special about each.
-    pub(super) fn new(store: String, findings: Vec<Finding>, strategies: &[(&'static str, &str)]) -> Self {
+    pub(super) fn new(store: String, findings: Vec<Finding>, strategies: &[Strategy]) -> Self {
         let mut events: Vec<_> = findings.iter().filter_map(|finding| finding.unless).collect();
         events.sort_unstable();
         events.dedup();
@@ -136,7 +142,7 @@ impl Report {
             endangers_locks: findings.iter().any(|finding| finding.level == Level::Danger),
             unchecked,
             findings,
-            guarantees: strategies.iter().map(|(name, special)| (*name, guarantee(special))).collect(),
+            guarantees: strategies.iter().map(|Strategy { name, special }| (*name, guarantee(special))).collect(),
         }
     }
 
@@ -162,13 +168,13 @@ impl Report {
         for (name, guarantee) in &self.guarantees {
             guarantees.add_row([name, guarantee.as_str()]);
         }
-        let lines = [findings, guarantees].map(|table| {
+        let [findings, guarantees] = [findings, guarantees].map(|table| {
             table
                 .lines()
                 .map(|line| line.strip_prefix(' ').unwrap_or(&line).trim_end().to_owned() + "\n")
                 .collect::<String>()
         });
-        format!("{}\n\n{}\n{}", printable(&self.store), lines[0], lines[1])
+        format!("{}\n\n{findings}\n{guarantees}", printable(&self.store))
     }
 }
 

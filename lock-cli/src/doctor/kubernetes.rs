@@ -4,11 +4,16 @@ use std::time::{Duration, SystemTime};
 
 use lock_kubernetes::{Diagnosis, Kubernetes};
 
-use super::finding::Finding;
+use super::finding::{Finding, Strategy};
 
-/// The strategies that can use a cluster, and what is special about each.
-pub(super) const STRATEGIES: &[(&str, &str)] =
-    &[("kubernetes", "fencing tokens grow, unless the cluster's etcd is restored from a backup")];
+/// The strategies that can use a cluster.
+pub(super) const STRATEGIES: &[Strategy] = &[Strategy {
+    name: "kubernetes",
+    special: "fencing tokens grow, unless the cluster's etcd is restored from a backup",
+}];
+
+/// The server reports whole seconds.
+const ROUNDING: Duration = Duration::from_secs(2);
 
 /// The verbs that locks can do without, each with the effect of its absence.
 const OPTIONAL: &[(&str, &str)] = &[
@@ -55,8 +60,7 @@ fn clock(time: Option<SystemTime>, margin: Duration) -> Finding {
     };
     let difference = SystemTime::now().duration_since(time).unwrap_or_else(|ahead| ahead.duration());
     let margin_text = humantime::format_duration(margin);
-    // The server reports whole seconds.
-    if difference <= margin.saturating_add(Duration::from_secs(2)) {
+    if difference <= margin.saturating_add(ROUNDING) {
         let meaning = format!("a new client takes over from a crashed holder {margin_text} after the end of its lease");
         return Finding::ok("clock", "about the same as here, on the server that answered", meaning);
     }

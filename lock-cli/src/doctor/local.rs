@@ -9,11 +9,13 @@ use nix::errno::Errno;
 use nix::sys::statfs::{OVERLAYFS_SUPER_MAGIC, TMPFS_MAGIC, statfs};
 use nix::unistd::{AccessFlags, eaccess};
 
-use super::finding::Finding;
+use super::finding::{Finding, Strategy};
 
-/// The strategies that can use a directory, and what is special about each.
-pub(super) const STRATEGIES: &[(&str, &str)] =
-    &[("local", "fencing tokens grow, unless the directory loses its data and the clock goes back")];
+/// The strategies that can use a directory.
+pub(super) const STRATEGIES: &[Strategy] = &[Strategy {
+    name: "local",
+    special: "fencing tokens grow, unless the directory loses its data and the clock goes back",
+}];
 
 /// Directories that the system empties by itself.
 const TEMPORARY: [&str; 4] = ["/tmp", "/var/tmp", "/run", "/dev/shm"];
@@ -58,15 +60,20 @@ fn persistence(directory: &Path, found: String) -> io::Result<Finding> {
 /// A lock keeps the permissions that the directory had when its key was created. The test lock has a new key, so it
 /// does not show whether the older ones can be used.
 fn permissions(directory: &Path) -> io::Result<Finding> {
-    let writers = directory.metadata()?.mode() & 0o022;
+    const GROUP_WRITES: u32 = 0o020;
+    const OTHERS_WRITE: u32 = 0o002;
+
+    let writers = directory.metadata()?.mode() & (GROUP_WRITES | OTHERS_WRITE);
     let fix = format!(
         "as root in the store's directory, run `chown -R --reference=. . && chmod -R u{}{}+rwX .`, and repeat any \
          setfacl with -R",
-        if writers & 0o020 == 0 { "" } else { "g" },
-        if writers & 0o002 == 0 { "" } else { "o" },
+        if writers & GROUP_WRITES == 0 { "" } else { "g" },
+        if writers & OTHERS_WRITE == 0 { "" } else { "o" },
     );
     let mut finding = Finding::ok("rights", "read and write", "this user can use every lock in the directory");
-    let mut paths = children(directory, |name| name.len() == 2 && name.bytes().all(|digit| digit.is_ascii_hexdigit()))?;
+    // The store keeps its locks in directories that are named after the first two digits of their hashes.
+    let has_locks = |name: &str| name.len() == 2 && name.bytes().all(|digit| digit.is_ascii_hexdigit());
+    let mut paths = children(directory, has_locks)?;
     while let Some(path) = paths.pop() {
         let Some(found) = unless_gone(path.symlink_metadata())? else { continue };
         let enter = if found.is_dir() { AccessFlags::X_OK } else { AccessFlags::empty() };

@@ -12,22 +12,29 @@ use tracing::instrument::WithSubscriber as _;
 use tracing::subscriber::NoSubscriber;
 
 use super::clock::{self, unix_ms};
-use super::finding::Finding;
+use super::finding::{Finding, Strategy};
 use crate::duration;
 use crate::failure::for_users;
 
 /// The checks that need the server's settings.
 const CHECKS: [&str; 6] = ["version", "topology", "persistence", "replication", "clock", "tables"];
 
+/// PostgreSQL 14, as `server_version_num` writes it.
+const MIN_VERSION: i64 = 140_000;
+
+const MEGABYTE: i64 = 1 << 20;
+
 /// A table of locks that is larger than this deserves a note.
-const LARGE: i64 = 256 << 20;
+const LARGE: i64 = 256 * MEGABYTE;
 
 /// A transaction that is open for longer than this makes the table grow noticeably.
 const OLD: Duration = Duration::from_secs(3600);
 
-/// The strategies that can use PostgreSQL, and what is special about each.
-pub(super) const STRATEGIES: &[(&str, &str)] =
-    &[("postgres-lease", "fencing tokens grow, unless the server loses its data and its clock goes back")];
+/// The strategies that can use PostgreSQL.
+pub(super) const STRATEGIES: &[Strategy] = &[Strategy {
+    name: "postgres-lease",
+    special: "fencing tokens grow, unless the server loses its data and its clock goes back",
+}];
 
 /// Every user may read these settings, and the names of all tables. `twin_tables` are the tables of locks that have the
 /// same name in several schemas.
@@ -130,7 +137,7 @@ async fn check_upkeep(connection: &mut Session) -> Result<Vec<Finding>, Error> {
 }
 
 fn size(bytes: i64, names: i64) -> Finding {
-    let found = format!("{} MB for about {names} names", bytes >> 20);
+    let found = format!("{} MB for about {names} names", bytes / MEGABYTE);
     let meaning = "the table keeps a row for each name that was used within the retention";
     if bytes < LARGE {
         return Finding::ok("size", found, meaning);
@@ -154,7 +161,7 @@ fn transactions(oldest: Duration, sees_all: bool) -> Finding {
 
 fn findings(settings: &Row, now: i64, store: &Postgres) -> Result<Vec<Finding>, Error> {
     let version: String = settings.try_get("version")?;
-    let is_old = settings.try_get::<i64, _>("version_number")? < 140_000;
+    let is_old = settings.try_get::<i64, _>("version_number")? < MIN_VERSION;
     let is_replica = settings.try_get("is_replica")?;
     let mut findings = vec![
         match is_old {

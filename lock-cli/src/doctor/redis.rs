@@ -12,21 +12,30 @@ use lock_redis::redis::{Client, ConnectionAddr, ErrorKind, RedisError, RedisResu
 
 use self::server::{Place, Server};
 use super::clock::SYNCHRONISED_MS;
-use super::finding::{Finding, merged};
+use super::finding::{Finding, Strategy, merged};
 
 /// The check of a server that cannot be reached.
 const CONNECTION: &str = "connection";
 
-/// The strategies that can use one Redis, and what is special about each.
-pub(super) const STRATEGIES: &[(&str, &str)] = &[
-    ("redis-token", "fencing tokens grow, unless Redis loses its data and its clock goes back"),
-    ("redis-reentrant", "as redis-token, and one owner can acquire a lock again"),
-    ("redis-fair", "as redis-token, and waiters get the lock in the order of their arrival"),
+/// The strategies that can use one Redis.
+pub(super) const STRATEGIES: &[Strategy] = &[
+    Strategy {
+        name: "redis-token",
+        special: "fencing tokens grow, unless Redis loses its data and its clock goes back",
+    },
+    Strategy { name: "redis-reentrant", special: "as redis-token, and one owner can acquire a lock again" },
+    Strategy { name: "redis-fair", special: "as redis-token, and waiters get the lock in the order of their arrival" },
 ];
 
-pub(super) const REDLOCK_STRATEGIES: &[(&str, &str)] = &[
-    ("redlock-fenced", "fencing tokens grow, unless nodes lose their data and their clocks differ"),
-    ("redlock-plain", "there are no fencing tokens, so a late write of an earlier holder cannot be refused"),
+pub(super) const REDLOCK_STRATEGIES: &[Strategy] = &[
+    Strategy {
+        name: "redlock-fenced",
+        special: "fencing tokens grow, unless nodes lose their data and their clocks differ",
+    },
+    Strategy {
+        name: "redlock-plain",
+        special: "there are no fencing tokens, so a late write of an earlier holder cannot be refused",
+    },
 ];
 
 pub(super) async fn check(address: &Address, backend: Option<&dyn Backend>, access: &Access) -> Vec<Finding> {
@@ -81,12 +90,10 @@ pub(super) async fn check_redlock(urls: &[String], access: &Access) -> Vec<Findi
 
 /// Checks several servers at once.
 async fn check_each(clients: &[Client], place: Place, access: &Access) -> Vec<Finding> {
-    let asked =
-        join_all(clients.iter().map(async |client| (address_of(client), Server::ask(client, access).await))).await;
+    let asked = join_all(clients.iter().map(async |client| (name_of(client), Server::ask(client, access).await))).await;
     let clocks: Vec<_> =
         asked.iter().filter_map(|(_, server)| server.as_ref().ok()?.clock_ahead.clone().ok()).collect();
-    let of_servers = asked.into_iter().map(|((host, port), server)| {
-        let name = if port == 0 { host } else { format!("{host}:{port}") };
+    let of_servers = asked.into_iter().map(|(name, server)| {
         let findings =
             server.map_or_else(|error| vec![unreachable("this server", &error)], |server| server.findings(place));
         (name, findings)
@@ -122,7 +129,7 @@ fn client_at(settings: &Client, address: &str) -> RedisResult<Client> {
     let (host, port) = parts.ok_or((ErrorKind::InvalidClientConfig, "its address is not understood"))?;
     let info = settings.get_connection_info();
     // A node that does not know its own address leaves the host out.
-    let host = if host.is_empty() { address_of(settings).0 } else { host.to_owned() };
+    let host = if host.is_empty() { host_of(settings) } else { host.to_owned() };
     let address = match info.addr() {
         ConnectionAddr::TcpTls { insecure, tls_params, .. } => {
             ConnectionAddr::TcpTls { host, port, insecure: *insecure, tls_params: tls_params.clone() }
@@ -132,11 +139,21 @@ fn client_at(settings: &Client, address: &str) -> RedisResult<Client> {
     Client::open(info.clone().set_addr(address))
 }
 
-/// The host and the port, or the path of a socket and 0.
-fn address_of(client: &Client) -> (String, u16) {
+/// The host, or the path of a socket.
+fn host_of(client: &Client) -> String {
     match client.get_connection_info().addr() {
-        ConnectionAddr::Tcp(host, port) | ConnectionAddr::TcpTls { host, port, .. } => (host.clone(), *port),
-        other => (other.to_string(), 0),
+        ConnectionAddr::Tcp(host, _) | ConnectionAddr::TcpTls { host, .. } => host.clone(),
+        socket => socket.to_string(),
+    }
+}
+
+/// `host:port`, or the path of a socket. A port of 0 is left out.
+fn name_of(client: &Client) -> String {
+    match client.get_connection_info().addr() {
+        ConnectionAddr::Tcp(host, port) | ConnectionAddr::TcpTls { host, port, .. } if *port != 0 => {
+            format!("{host}:{port}")
+        }
+        _ => host_of(client),
     }
 }
 

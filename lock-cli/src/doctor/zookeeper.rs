@@ -10,11 +10,14 @@ use futures_util::future::join_all;
 use lock_any::store::zookeeper::ZooKeeper;
 use lock_zookeeper::ZooKeeperOptions;
 
-use super::finding::Finding;
+use super::finding::{Finding, Strategy};
 
 /// The report has a note if there are at least this many nodes. A list of that many lock paths takes about 2 MB, which
 /// is more than a Java client accepts.
 const MANY_NODES: u64 = 100_000;
+
+/// The oldest version that can keep locks.
+const MIN_VERSION: (u32, u32) = (3, 5);
 
 /// How the answer of a working server begins.
 const VERSION: &str = "Zookeeper version: ";
@@ -22,9 +25,11 @@ const VERSION: &str = "Zookeeper version: ";
 /// The checks that need the state of a server.
 const CHECKS: [&str; 4] = ["topology", "version", "nodes", "persistence"];
 
-/// The strategies that can use ZooKeeper, and what is special about each.
-pub(super) const STRATEGIES: &[(&str, &str)] =
-    &[("zookeeper", "waiters get it in order, and fencing tokens grow, unless the data is lost or restored")];
+/// The strategies that can use ZooKeeper.
+pub(super) const STRATEGIES: &[Strategy] = &[Strategy {
+    name: "zookeeper",
+    special: "waiters get it in order, and fencing tokens grow, unless the data is lost or restored",
+}];
 
 pub(super) async fn check(store: &ZooKeeper, connect_limit: Duration) -> Vec<Finding> {
     let (hosts, mut answers) = (&store.hosts, Vec::new());
@@ -95,7 +100,9 @@ fn version(found: &str) -> Finding {
     let parts: Vec<u32> = number.split('.').map_while(|part| part.parse().ok()).collect();
     let meaning = "locks need 3.5 or newer";
     match *parts {
-        [major, minor, ..] if (major, minor) < (3, 5) => Finding::danger("version", number, meaning).fix("upgrade it"),
+        [major, minor, ..] if (major, minor) < MIN_VERSION => {
+            Finding::danger("version", number, meaning).fix("upgrade it")
+        }
         [_, _, ..] => Finding::ok("version", number, meaning),
         _ => Finding::note("version", number, format!("this is not a version number, and {meaning}")),
     }

@@ -11,7 +11,13 @@ use lock_any::input;
 /// Each call of `write` must contain one whole line. The escapes are those of JSON, so a line of JSON stays valid.
 pub(super) struct Sanitiser<W> {
     output: W,
-    passwords: Vec<(String, String)>,
+    passwords: Vec<Password>,
+}
+
+/// A password with the characters around it, and what a message shows instead.
+pub(crate) struct Password {
+    text: String,
+    mask: String,
 }
 
 impl<W> Sanitiser<W> {
@@ -49,26 +55,26 @@ impl<W: Write> Write for Sanitiser<W> {
 }
 
 /// The parts of a text that look like the password of a URL or a connection string, each with its replacement.
-pub(crate) fn passwords_in(text: &str) -> Vec<(String, String)> {
+pub(crate) fn passwords_in(text: &str) -> Vec<Password> {
     let mut found = Vec::new();
     for url in text.split("://").skip(1) {
         if let Some((_user, password)) = url.rsplit_once('@').and_then(|(login, _)| login.split_once(':')) {
-            found.push((format!(":{password}@"), ":***@".to_owned()));
+            found.push(Password { text: format!(":{password}@"), mask: ":***@".to_owned() });
         }
     }
     let lower = text.to_ascii_lowercase();
     for name in ["password=", "pass="] {
         for (at, _) in lower.match_indices(name) {
             // Masks the whole rest of the text, because the password may contain a separator.
-            found.push((text[at..].to_owned(), format!("{name}***")));
+            found.push(Password { text: text[at..].to_owned(), mask: format!("{name}***") });
         }
     }
     found
 }
 
 /// The text with `***` for each of these [passwords](passwords_in).
-pub(crate) fn masked(text: &str, passwords: &[(String, String)]) -> String {
-    passwords.iter().fold(text.to_owned(), |text, (password, mask)| text.replace(password, mask))
+pub(crate) fn masked(text: &str, passwords: &[Password]) -> String {
+    passwords.iter().fold(text.to_owned(), |text, password| text.replace(&password.text, &password.mask))
 }
 
 #[cfg(test)]

@@ -23,7 +23,9 @@ pub(super) const FENCING_TOKENS: &str = "HASP_FENCING_TOKENS";
 /// The running command. It leads a process group of its own.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct StartedCommand {
+    /// The id of the command's process, and so of its group.
     pub(super) group: Pid,
+    /// The process that [notices the signals to this group](super::observer).
     pub(super) observer: Pid,
     /// Whether the command itself passes signals on to its other processes.
     forwards_signals: bool,

@@ -30,10 +30,11 @@ fn below(root: Pid, mut children_of: impl FnMut(Pid) -> BTreeSet<Pid>) -> Vec<Pi
 }
 
 /// The running children of one thread of a process or of all its threads, from the kernel's lists.
-fn listed_children(process: Pid, only: Option<Pid>) -> BTreeSet<Pid> {
+fn listed_children(process: Pid, only_thread: Option<Pid>) -> BTreeSet<Pid> {
     let mut children = BTreeSet::new();
     let threads = fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten().flatten();
-    for thread in threads.filter(|thread| only.is_none_or(|only| thread.file_name() == *only.to_string())) {
+    let is_wanted = |thread: &fs::DirEntry| only_thread.is_none_or(|id| thread.file_name() == *id.to_string());
+    for thread in threads.filter(is_wanted) {
         // Twice, because the list may omit a child if another one ends while it is read (proc(5)).
         for list in (0..2).flat_map(|_| fs::read_to_string(thread.path().join("children"))) {
             children.extend(list.split_whitespace().flat_map(str::parse).map(Pid::from_raw));
@@ -62,11 +63,18 @@ fn parent_of(process: Pid) -> Option<Pid> {
 
 /// Reads the parent of a process from its `/proc/PID/stat`. Returns `None` if the process has ended.
 fn parent(stat: &str) -> Option<Pid> {
-    // The name of the program is in parentheses, and may contain spaces and parentheses.
-    let fields: Vec<_> = stat.rsplit_once(')')?.1.split_whitespace().collect();
-    let (state, parent, threads) = (fields.first()?, fields.get(1)?, fields.get(17)?);
+    // The positions of the fields that follow the name of the program (proc(5)).
+    const STATE: usize = 0;
+    const PARENT: usize = 1;
+    const THREADS: usize = 17;
+    const ZOMBIE: &str = "Z";
+
+    // The name is in parentheses, and may contain spaces and parentheses.
+    let (_, after_name) = stat.rsplit_once(')')?;
+    let fields: Vec<_> = after_name.split_whitespace().collect();
+    let (state, parent, threads) = (fields.get(STATE)?, fields.get(PARENT)?, fields.get(THREADS)?);
     // If only the first thread has ended, the others run on.
-    let has_ended = *state == "Z" && *threads == "1";
+    let has_ended = *state == ZOMBIE && *threads == "1";
     if has_ended { None } else { parent.parse().ok().map(Pid::from_raw) }
 }
 

@@ -15,21 +15,31 @@ use crate::enclosing;
 use crate::failure::for_users;
 
 /// The lock of the key, and those of `--also`.
-pub(super) struct Held(pub(super) LockSetGuard);
+pub(super) struct Held {
+    pub(super) set: LockSetGuard,
+}
+
+/// What a release has found out about the time in which the command ran.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Found {
+    NoLoss,
+    /// The store had lost a lock.
+    Lost,
+}
 
 impl Held {
     pub(super) fn check(&self) -> lock_core::Result<()> {
-        self.0.check()
+        self.set.check()
     }
 
     /// A lock that is lost, if there is one.
     pub(super) fn lost(&self) -> Option<&LockGuard> {
-        self.0.guards().iter().find(|guard| !guard.is_held())
+        self.set.guards().iter().find(|guard| !guard.is_held())
     }
 
     /// The time until the first deadline.
     pub(super) fn remaining(&self) -> Duration {
-        self.0.guards().iter().map(LockGuard::remaining).min().unwrap_or_default()
+        self.set.guards().iter().map(LockGuard::remaining).min().unwrap_or_default()
     }
 
     /// The variables that describe the locks to the command. `keys` are in the order of the command line.
@@ -39,9 +49,9 @@ impl Held {
         let mut variables = vec![
             ("HASP_KEY", keys[0].to_string()),
             ("HASP_DEADLINE_UNIX_MS", deadline.to_string()),
-            enclosing::variable(self.0.guards()),
+            enclosing::variable(self.set.guards()),
         ];
-        let token = |key| Some(self.0.guard(key)?.fencing_token()?.value().to_string());
+        let token = |key| Some(self.set.guard(key)?.fencing_token()?.value().to_string());
         if let Some(tokens) = keys.iter().map(token).collect::<Option<Vec<_>>>() {
             variables.extend([(FENCING_TOKEN, tokens[0].clone()), (FENCING_TOKENS, tokens.join(" "))]);
         }
@@ -50,12 +60,12 @@ impl Held {
 
     /// The shortest ttl that the store has granted.
     pub(super) fn ttl(&self, max_hold: Option<Duration>) -> Duration {
-        self.0.guards().iter().map(|guard| granted_ttl(guard, max_hold)).min().unwrap_or_default()
+        self.set.guards().iter().map(|guard| granted_ttl(guard, max_hold)).min().unwrap_or_default()
     }
 
     /// Waits until a lock has at most `margin` left, and returns it. A lost one comes first, because it is more urgent.
     pub(super) async fn expires_within(&self, margin: Duration) -> &LockGuard {
-        let ends = self.0.guards().iter().map(async |guard| {
+        let ends = self.set.guards().iter().map(async |guard| {
             guard.watch().expires_within(margin).await;
             guard
         });
@@ -65,40 +75,43 @@ impl Held {
 
     /// Releases the locks after `delay`. Without a delay, it waits for the store for at most `limit`.
     ///
-    /// Returns false if the store had lost a lock while the command ran. `kept_here` means that this process holds the
-    /// locks during the delay. A missing lock then does not count, because it may have been lost after the command.
-    pub(super) async fn release(self, delay: Duration, kept_here: bool, limit: Duration) -> bool {
-        let releases = self.0.into_guards().into_iter().map(async |guard| {
+    /// `kept_here` means that this process holds the locks during the delay. A missing lock then does not count as
+    /// lost, because it may have been lost after the command.
+    pub(super) async fn release(self, delay: Duration, kept_here: bool, limit: Duration) -> Found {
+        let releases = self.set.into_guards().into_iter().map(async |guard| {
             let (key, deadline) = (guard.key().clone(), guard.deadline());
-            let released = match delay {
-                Duration::ZERO => timeout(limit, guard.release()).await.ok(),
-                _ => Some(guard.release_after(delay).await),
+            let released = if !delay.is_zero() {
+                guard.release_after(delay).await
+            } else if let Ok(released) = timeout(limit, guard.release()).await {
+                released
+            } else {
+                tracing::warn!(
+                    name: NO_DANGER,
+                    "the store does not answer; the lock `{key}` is free when its lease ends"
+                );
+                return Found::NoLoss;
             };
             match released {
-                Some(Ok(Release::NotHeld)) if !kept_here && !deadline.remaining().is_zero() => {
+                Ok(Release::NotHeld) if !kept_here && !deadline.remaining().is_zero() => {
                     tracing::error!(
                         "the lock `{key}` was lost while the command ran: the store did not have it any more"
                     );
-                    return false;
+                    return Found::Lost;
                 }
-                Some(Err(error)) if !delay.is_zero() => {
+                Err(error) if !delay.is_zero() => {
                     tracing::warn!("{}; the lock `{key}` may be free before the end of --min-hold", for_users(&error));
                 }
-                Some(Err(error)) => {
+                Err(error) => {
                     tracing::warn!(
                         name: NO_DANGER,
                         "{}; the lock `{key}` is free when its lease ends",
                         for_users(&error)
                     );
                 }
-                None => tracing::warn!(
-                    name: NO_DANGER,
-                    "the store does not answer; the lock `{key}` is free when its lease ends"
-                ),
-                Some(Ok(_)) => {}
+                Ok(_) => {}
             }
-            true
+            Found::NoLoss
         });
-        !join_all(releases).await.contains(&false)
+        if join_all(releases).await.contains(&Found::Lost) { Found::Lost } else { Found::NoLoss }
     }
 }

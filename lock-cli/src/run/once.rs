@@ -126,7 +126,8 @@ impl Record {
             return Err(self.too_late());
         };
         match acquired {
-            Err(busy) if busy.code == NOT_OBTAINED && busy.message.is_empty() => Err(self.skipped()),
+            // The wait has ended because another machine has recorded the run.
+            Err(busy) if busy.code == NOT_OBTAINED && busy.is_silent() => Err(self.skipped()),
             Err(busy) if busy.code == NOT_OBTAINED => Err(self.give_up(&client.locks, keys, &busy).await),
             acquired => acquired,
         }
@@ -194,8 +195,9 @@ impl Record {
     async fn give_up(&self, locks: &Locks, keys: &[LockKey], busy: &Failure) -> Failure {
         // A holder writes the record before it releases the lock. So reading the holder first, and then the record,
         // cannot miss both.
-        let first = keys.iter().min().unwrap_or(&self.key);
-        let label = locks.backend().inspect(first).await.ok().and_then(|found| found.label).unwrap_or_default();
+        let acquired_first = keys.iter().min().unwrap_or(&self.key);
+        let label =
+            locks.backend().inspect(acquired_first).await.ok().and_then(|found| found.label).unwrap_or_default();
         if let Some(holder) = label.strip_suffix(&label_suffix(&self.key, &self.id)) {
             return Failure::new(NOT_OBTAINED, format!("skipping {self}, because {holder} holds the lock for it"));
         }

@@ -1,4 +1,8 @@
 //! What the supervisor knows of one run of the command: which processes have ended, and what has interrupted them.
+//!
+//! A signal may go straight to the command's process group, where the supervisor does not see it. So a small process of
+//! `hasp`, the [`observer`], runs in that group. When the command has ended, the supervisor dismisses the observer,
+//! whose exit code then names the signal.
 
 use nix::sys::signal::Signal;
 use nix::unistd::{Pid, getpid};
@@ -15,7 +19,9 @@ pub(super) struct Progress {
     /// The last signal that has asked the command to end.
     pub(super) interruption: Option<Signal>,
     pub(super) launcher_died: bool,
+    /// Whether no child is left: neither the command, nor a process that it has started, nor the observer.
     pub(super) all_ended: bool,
+    /// Until the observer has ended, `interruption` lacks the signals to the command's group.
     observer_ended: bool,
 }
 

@@ -13,7 +13,7 @@ use crate::failure::for_users;
 const KILL_MARGIN: Duration = Duration::from_millis(500);
 
 /// The longest time from SIGTERM to SIGKILL if another client may already hold the lock.
-const GRACE_AFTER_LOSS: Duration = Duration::from_secs(1);
+const KILL_DELAY_AFTER_LOSS: Duration = Duration::from_secs(1);
 
 /// How much time the command gets to end.
 pub(super) struct StopTimes {
@@ -30,7 +30,7 @@ impl StopTimes {
         Self { grace: grace.min(ttl / 3).max(margin * 2), margin }
     }
 
-    /// Waits until the command has to be killed, after it got SIGTERM.
+    /// Waits until the command has to be killed, after it got SIGTERM. `loss` is `None` if the lock is still held.
     pub(super) async fn time_to_kill(&self, held: &Held, loss: Option<LossReason>) {
         match loss {
             None => {
@@ -41,18 +41,18 @@ impl StopTimes {
             }
             // Kill at once, because another client may hold the lock by now.
             Some(LossReason::Expired) => {}
-            Some(_) => sleep(self.grace.min(GRACE_AFTER_LOSS)).await,
+            Some(_) => sleep(self.grace.min(KILL_DELAY_AFTER_LOSS)).await,
         }
     }
 }
 
 /// Explains why the command has to stop. `loss` is `None` if the lock is still held.
 pub(super) fn reason(loss: Option<LossReason>, guard: &LockGuard, max_hold: Option<Duration>) -> String {
-    let (held, rest) = (Moment::now().saturating_duration_since(guard.grant().sent_at), guard.remaining());
+    let (held_for, rest) = (Moment::now().saturating_duration_since(guard.grant().sent_at), guard.remaining());
     let error = guard.watch().renewal_error();
     match (loss, max_hold) {
         (Some(LossReason::MaxHold), Some(limit)) => format!("--max-hold {} is over", format_duration(limit)),
-        (None, Some(limit)) if error.is_none() && limit <= held + rest + KILL_MARGIN => {
+        (None, Some(limit)) if error.is_none() && limit <= held_for + rest + KILL_MARGIN => {
             format!("--max-hold {} is almost over", format_duration(limit))
         }
         (None, _) => error.map_or_else(|| "the store does not renew it".to_owned(), |error| for_users(&error)),

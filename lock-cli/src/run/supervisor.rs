@@ -18,7 +18,7 @@ use super::command::StartedCommand;
 use super::connecting::connect;
 use super::descendants;
 use super::events::{Event, Events, Exit};
-use super::held::Held;
+use super::held::{Found, Held};
 use super::launcher::{CANNOT_SUSPEND, LAUNCHER, release_pipes};
 use super::once::Record;
 use super::progress::Progress;
@@ -35,7 +35,10 @@ use crate::{duration, runtime};
 const LATE_SIGNAL: Duration = Duration::from_millis(100);
 
 /// How long signals are deferred while a successful run is being recorded. `docker stop` kills after 10 s.
-const RECORD_GRACE: Duration = Duration::from_secs(5);
+const DEFER_SIGNALS_FOR: Duration = Duration::from_secs(5);
+
+/// The least time that the program waits at its end for a store that does not answer.
+const MIN_CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long `--restart` waits after a loss or a failure, so that another client can take over.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -138,21 +141,24 @@ impl Supervisor {
             if is_repeated && let Err(exit) = self.interruptible(sleep(PAUSE)).await {
                 return Ok(exit.code());
             }
-            let acquired = async {
+            let acquiring = async {
                 match &record {
                     Some(record) => record.admit(&acquire, client, &keys).await,
                     None => acquire.acquire(client, &keys, waiter).await,
                 }
             };
-            let held = match self.interruptible(acquired).await {
-                Ok(Ok(held)) => Held(held),
-                Ok(Err(failure)) if self.options.restart && stands_again(&failure) => {
+            let acquired = match self.interruptible(acquiring).await {
+                Ok(acquired) => acquired,
+                Err(exit) => return Ok(not_started(record.as_ref(), exit)),
+            };
+            let held = match acquired {
+                Ok(set) => Held { set },
+                Err(failure) if self.options.restart && stands_again(&failure) => {
                     tracing::warn!("{failure}; trying again");
                     is_repeated = true;
                     continue;
                 }
-                Ok(Err(failure)) => return Err(failure),
-                Err(exit) => return Ok(not_started(record.as_ref(), exit)),
+                Err(failure) => return Err(failure),
             };
             // This is separate from the acquisition, so that a suspended job does not record its run.
             if let Some(record) = &record {
@@ -194,7 +200,7 @@ impl Supervisor {
     /// Records the run. If the store is down, this retries until the lease ends.
     async fn record_success(&mut self, record: &Record, locks: &Locks, held: &Held) {
         let mut recording = std::pin::pin!(record.succeeded(locks, held, self.progress.interruption));
-        if timeout(RECORD_GRACE, &mut recording).await.is_ok() {
+        if timeout(DEFER_SIGNALS_FOR, &mut recording).await.is_ok() {
             return;
         }
         tracing::info!("the command has ended; waiting for the store to record its run");
@@ -293,9 +299,9 @@ impl Supervisor {
     async fn work_ended(&mut self, command: StartedCommand) {
         self.until(command, |now| now.has_ended() || now.launcher_died).await;
         // A late signal matters only for the record of the run, and for processes that are left.
-        let records = self.options.once.records_last();
+        let records_success = self.options.once.records_last();
         self.progress.note_pending(self.launcher);
-        let is_decided = |now: &Progress| now.stopped_by().is_some() || (now.all_ended && !records);
+        let is_decided = |now: &Progress| now.stopped_by().is_some() || (now.all_ended && !records_success);
         if timeout(LATE_SIGNAL, self.until(command, is_decided)).await.is_err() {
             self.progress.note_pending(self.launcher);
         }
@@ -330,9 +336,9 @@ impl Supervisor {
     /// Kills all processes of the command, and waits until they have ended.
     async fn kill(&mut self, command: StartedCommand) {
         const INTERVAL: Duration = Duration::from_millis(10);
-        const GIVE_UP_AFTER: u32 = 200;
+        const MAX_ROUNDS: u32 = 200;
 
-        for _ in 0..GIVE_UP_AFTER {
+        for _ in 0..MAX_ROUNDS {
             // This repeats, because a process may have started another one in the meantime.
             descendants::kill_all();
             if timeout(INTERVAL, self.until(command, |now| now.all_ended)).await.is_ok() {
@@ -410,7 +416,7 @@ impl Supervisor {
     /// How long the program waits at its end for a store that does not answer.
     fn close_timeout(&self, locks: &Locks) -> Duration {
         let limit = self.store.limits.request.or_else(|| locks.backend().grown_request_limit());
-        limit.unwrap_or_default().max(Duration::from_secs(2))
+        limit.unwrap_or_default().max(MIN_CLOSE_TIMEOUT)
     }
 
     fn tell_launcher(&self, signal: Signal) {
@@ -428,9 +434,13 @@ impl Supervisor {
             tracing::info!("keeping the lock for another {rest}: on this store a lock ends with its process");
         }
         let released = held.release(rest, is_kept_here, self.close_timeout(locks));
-        // After a signal, the shutdown releases the locks.
-        let was_held = if rest.is_zero() { released.await } else { self.interruptible(released).await.unwrap_or(true) };
-        if was_held { exit.code() } else { failure::LOST }
+        let was_lost = if rest.is_zero() {
+            released.await == Found::Lost
+        } else {
+            // After a signal, the shutdown releases the locks.
+            self.interruptible(released).await.is_ok_and(|found| found == Found::Lost)
+        };
+        if was_lost { failure::LOST } else { exit.code() }
     }
 }
 

@@ -8,6 +8,7 @@ use lock_redis::Connection;
 use lock_redis::redis::Client;
 
 use super::lock_state::LockState;
+use crate::holder::is_group;
 
 /// A server with several databases. It connects when a lock first seems to have waiters.
 pub(super) struct Databases {
@@ -15,6 +16,17 @@ pub(super) struct Databases {
     /// The field of `CLIENT LIST` for the database of the locks.
     own: String,
     connection: Option<Connection>,
+}
+
+/// How many connections have subscribed to any channel, in this database and in the others.
+struct Subscribers {
+    here: u64,
+    elsewhere: u64,
+}
+
+impl Subscribers {
+    /// What must be assumed if the server does not list its connections.
+    const ANY_NUMBER: Self = Self { here: u64::MAX, elsewhere: u64::MAX };
 }
 
 impl Databases {
@@ -29,23 +41,22 @@ impl Databases {
     }
 
     pub(super) async fn narrow(&mut self, locks: &mut [LockState]) {
-        if locks.iter().all(|lock| lock.found.waiters <= Some(0)) {
+        if locks.iter().all(|lock| lock.found.waiters.unwrap_or(0) == 0) {
             return;
         }
         let counts = self.count_subscribers().await;
         let counts = counts.inspect_err(|error| tracing::debug!(%error, "the subscribers cannot be listed"));
-        let (here, elsewhere) = counts.unwrap_or((u64::MAX, u64::MAX));
+        let Subscribers { here, elsewhere } = counts.unwrap_or(Subscribers::ANY_NUMBER);
         for lock in locks.iter_mut().filter(|_| elsewhere > 0) {
             let Some(all) = lock.found.waiters else { continue };
             // The waiters behind a group may be counted by their queue, and several can share a connection.
-            let most = if lock.found.holders.is_some() { all } else { all.min(here) };
+            let most = if is_group(&lock.found) { all } else { all.min(here) };
             lock.found.waiters = Some(most);
             lock.waiters_at_least = Some(all.saturating_sub(elsewhere)).filter(|least| *least < most);
         }
     }
 
-    /// How many connections have subscribed to any channel, in this database and in the others.
-    async fn count_subscribers(&mut self) -> lock_core::Result<(u64, u64)> {
+    async fn count_subscribers(&mut self) -> lock_core::Result<Subscribers> {
         let connection = match &self.connection {
             Some(connection) => connection,
             None => self.connection.insert(self.store.connection().await?),
@@ -55,6 +66,6 @@ impl Databases {
         // Each sentinel subscribes to a channel of its own.
         let clients = list.lines().filter(|client| !has(client, "sub=0") && !client.contains(" name=sentinel-"));
         let here = clients.clone().filter(|client| has(client, &self.own)).count();
-        Ok((here as u64, (clients.count() - here) as u64))
+        Ok(Subscribers { here: here as u64, elsewhere: (clients.count() - here) as u64 })
     }
 }

@@ -8,6 +8,7 @@ use std::time::SystemTime;
 use humantime::format_rfc3339_seconds;
 use lock_core::cli::NO_DANGER;
 use nix::sys::signal::Signal;
+use terminal_size::Height;
 
 use super::lock_state::LockState;
 use super::reader::Reader;
@@ -38,20 +39,23 @@ async fn refresh_table(mut reader: Reader, first: Vec<LockState>, are_named: boo
     const GO_TO_THE_TOP: &str = "\x1b[H";
     const CLEAR_REST_OF_LINE: &str = "\x1b[K";
     const CLEAR_BELOW: &str = "\x1b[J";
+    /// One for the number of hidden lines, and one for the cursor.
+    const RESERVED_LINES: usize = 2;
 
     output::print(CLEAR)?;
-    let mut reading: Result<_, Failure> = Ok(first);
+    let mut reading = Reading::Locks(first);
     loop {
         let text = match reading {
-            Ok(locks) => {
+            Reading::Locks(locks) => {
                 let shown = locks.into_iter().filter(|lock| are_named || lock.found.held);
                 LockState::table(&Vec::from_iter(shown))
             }
-            Err(failure) => format!("{failure}\n"),
+            Reading::Outage(failure) => format!("{failure}\n"),
         };
         let mut lines: Vec<_> = text.lines().map(ToOwned::to_owned).collect();
         // More lines would move the top of the table out of the terminal.
-        let most = terminal_size::terminal_size().map_or(usize::MAX, |(_, height)| usize::from(height.0).max(3) - 2);
+        let height = terminal_size::terminal_size().map(|(_, Height(lines))| usize::from(lines));
+        let most = height.map_or(usize::MAX, |height| height.saturating_sub(RESERVED_LINES).max(1));
         if lines.len() > most {
             let hidden = lines.len() - most;
             lines.truncate(most);
@@ -64,34 +68,41 @@ async fn refresh_table(mut reader: Reader, first: Vec<LockState>, are_named: boo
 }
 
 async fn print_changes(mut reader: Reader, first: Vec<LockState>, json: bool) -> Result<Infallible, Failure> {
-    let (mut reading, mut failed) = (Ok::<_, Failure>(first), None);
+    let (mut reading, mut last_problem) = (Reading::Locks(first), None);
     let mut before = HashMap::new();
     loop {
         match reading {
-            Ok(locks) => {
+            Reading::Locks(locks) => {
                 let is_new = |lock: &&LockState| has_changed(before.get(&lock.key), lock);
                 let changed: Vec<_> = locks.iter().filter(is_new).cloned().collect();
                 before = locks.into_iter().map(|lock| (lock.key.clone(), lock)).collect();
                 let printed = if json { LockState::json(&changed) } else { changed.iter().map(line).collect() };
                 output::print(&printed)?;
-                failed = None;
+                last_problem = None;
             }
-            Err(failure) => {
-                if failed.as_ref() != Some(&failure.message) {
+            Reading::Outage(failure) => {
+                if last_problem.as_ref() != Some(&failure.message) {
                     tracing::warn!(name: NO_DANGER, "{failure}");
                 }
-                failed = Some(failure.message);
+                last_problem = Some(failure.message);
             }
         }
         reading = read_again(&mut reader).await?;
     }
 }
 
-/// Returns the next reading, or its failure if that may pass. Any other failure ends the program.
-async fn read_again(reader: &mut Reader) -> Result<Result<Vec<LockState>, Failure>, Failure> {
+enum Reading {
+    Locks(Vec<LockState>),
+    /// A failure that may pass.
+    Outage(Failure),
+}
+
+/// Returns the next reading. An error ends the program.
+async fn read_again(reader: &mut Reader) -> Result<Reading, Failure> {
     match reader.read().await {
-        Err(failure) if !failure.is_worth_retrying() => Err(failure),
-        reading => Ok(reading),
+        Ok(locks) => Ok(Reading::Locks(locks)),
+        Err(failure) if failure.is_worth_retrying() => Ok(Reading::Outage(failure)),
+        Err(failure) => Err(failure),
     }
 }
 

@@ -33,8 +33,8 @@ fn about_login(store: &Store, error: &Error) -> Option<String> {
             .to_owned()
     } else if store.urls.iter().all(|url| !url.password.is_empty()) {
         let (url, password) = (&store.sources.url, &store.sources.password);
-        let extras = store.login_extras().map(|(_, extras)| format!(" ({extras})")).unwrap_or_default();
-        let other = if store.urls[0].scheme == Scheme::RedisSentinel { ", or ?sentinel-password" } else { "" };
+        let extras = store.clean_login().map(|clean| format!(" ({})", clean.extras)).unwrap_or_default();
+        let other = if store.scheme() == Scheme::RedisSentinel { ", or ?sentinel-password" } else { "" };
         format!("check the user in {url}, and the password in {password}{extras}{other}")
     } else {
         return None;

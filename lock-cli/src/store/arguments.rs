@@ -30,14 +30,14 @@ pub(crate) fn hide_password_in_arguments() -> Result<(), Failure> {
 fn split_off_secret(arguments: &[OsString]) -> Option<(&OsStr, Vec<&OsStr>)> {
     const OPTION: &[u8] = b"--store";
 
-    let own = arguments.iter().take_while(|argument| *argument != "--").count();
-    let at = arguments[..own].iter().position(|argument| argument.as_bytes().starts_with(OPTION))?;
+    let end_of_own = arguments.iter().take_while(|argument| *argument != "--").count();
+    let at = arguments[..end_of_own].iter().position(|argument| argument.as_bytes().starts_with(OPTION))?;
     let (url, next) = match &arguments[at].as_bytes()[OPTION.len()..] {
-        [] if at + 1 < own => (arguments[at + 1].as_os_str(), at + 2),
+        [] if at + 1 < end_of_own => (arguments[at + 1].as_os_str(), at + 2),
         [b'=', url @ ..] => (OsStr::from_bytes(url), at + 1),
         _ => return None,
     };
-    let is_single = !arguments[next..own].iter().any(|argument| argument.as_bytes().starts_with(OPTION));
+    let is_single = !arguments[next..end_of_own].iter().any(|argument| argument.as_bytes().starts_with(OPTION));
     let others = arguments[1..at].iter().chain(&arguments[next..]).map(OsString::as_os_str);
     (is_single && may_contain_password(&url.to_string_lossy())).then(|| (url, others.collect()))
 }

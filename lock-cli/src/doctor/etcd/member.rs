@@ -41,6 +41,10 @@ impl Member {
         self.status.header().map_or(0, ResponseHeader::cluster_id)
     }
 
+    pub(super) fn has_leader(&self) -> bool {
+        self.status.leader() != 0
+    }
+
     /// Waits for the answer to a request, or names this member and says why there is none.
     pub(super) async fn ask<T>(&self, request: impl Future<Output = Result<T, ClientError>>) -> Result<T, String> {
         within(self.request_limit, request).await.map_err(|why| format!("{}: {why}", self.host))

@@ -12,6 +12,8 @@ const NEARLY_FULL: i64 = 70;
 /// This many revisions without a compaction get a note. Each acquisition and each release adds one.
 const MANY_REVISIONS: i64 = 100_000;
 
+const MEGABYTE: i64 = 1_000_000;
+
 const COMPACT: &str = "start etcd with --auto-compaction-mode=periodic --auto-compaction-retention=1h";
 
 pub(super) async fn alarms(member: &Member) -> Vec<Finding> {
@@ -43,14 +45,14 @@ pub(super) async fn quota(members: &[Member]) -> Vec<Finding> {
         match quota_of(member).await {
             Ok(quota) => sizes.push((size.saturating_mul(100) / quota, size, quota)),
             Err(why) => {
-                let why = format!("{} has {} MB, but does not report its quota: {why}", member.host, size / 1_000_000);
+                let why = format!("{} has {} MB, but does not report its quota: {why}", member.host, size / MEGABYTE);
                 let fix = "compare the size with --quota-backend-bytes, which is 2147 MB unless set";
                 unchecked.push(Finding::unchecked("quota", why).fix(fix));
             }
         }
     }
     let fullest = sizes.into_iter().max().map(|(percent, size, quota)| {
-        let found = format!("{percent} % used ({} of {} MB)", size / 1_000_000, quota / 1_000_000);
+        let found = format!("{percent} % used ({} of {} MB)", size / MEGABYTE, quota / MEGABYTE);
         let meaning = "etcd refuses new locks when its database has reached the quota";
         if percent < NEARLY_FULL {
             return Finding::ok("quota", found, meaning);
@@ -63,13 +65,13 @@ pub(super) async fn quota(members: &[Member]) -> Vec<Finding> {
 /// A read at the first revision fails once the store was compacted. `key` is one that the user may read.
 pub(super) async fn compaction(member: &Member, key: &str) -> Finding {
     let mut client = member.client.clone();
-    let read = async {
+    let was_compacted = async {
         match client.get(key, Some(GetOptions::new().with_count_only().with_serializable().with_revision(1))).await {
             Err(ClientError::GRpcStatus(status)) if status.message().contains("has been compacted") => Ok(true),
             answer => answer.map(|_| false),
         }
     };
-    match member.ask(read).await {
+    match member.ask(was_compacted).await {
         Ok(true) => Finding::ok("compaction", "has run", "each compaction frees the space of released locks"),
         Ok(false) => never_compacted(member.status.header().map_or(0, ResponseHeader::revision)),
         Err(why) => Finding::unchecked("compaction", why),

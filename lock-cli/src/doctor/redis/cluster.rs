@@ -13,6 +13,8 @@ use crate::doctor::failover::Failover;
 use crate::doctor::finding::Finding;
 
 const SLOTS: usize = 16_384;
+/// In a line of CLUSTER NODES.
+const FIELDS_BEFORE_SLOTS: usize = 8;
 const NODE_TIMEOUT: &str = "cluster-node-timeout";
 const DEFAULT_NODE_TIMEOUT: Duration = Duration::from_secs(15);
 /// From the masters' agreement on a failure until a replica has their votes.
@@ -55,12 +57,12 @@ async fn layout(url: &str, access: &Access) -> RedisResult<Layout> {
     let (mut masters, mut replicas, mut failed, mut findings) = (Vec::new(), 0, Vec::new(), Vec::new());
     let mut assigned = 0;
     for node in nodes.lines() {
-        // The id, the address, the flags, and from the ninth field on the slots.
         let fields: Vec<_> = node.split(' ').collect();
         let [id, address, flags, ..] = *fields else {
             findings.push(Finding::unchecked("topology", "a line of CLUSTER NODES is not understood"));
             continue;
         };
+        let slot_ranges = fields.get(FIELDS_BEFORE_SLOTS..).unwrap_or_default();
         let address = address.split('@').next().unwrap_or(address);
         let is = |wanted: [&str; 2]| flags.split(',').any(|flag| wanted.contains(&flag));
         let has_failed = is(["fail", "fail?"]);
@@ -69,8 +71,8 @@ async fn layout(url: &str, access: &Access) -> RedisResult<Layout> {
         }
         if is(["slave", "replica"]) {
             replicas += usize::from(!has_failed);
-        } else if fields.len() > 8 {
-            assigned += fields[8..].iter().copied().filter_map(count_slots).sum::<usize>();
+        } else if !slot_ranges.is_empty() {
+            assigned += slot_ranges.iter().copied().filter_map(count_slots).sum::<usize>();
             // A master that has failed still has its slots, so it is checked, or reported as not checked.
             let address = endpoints.get(id).map_or(address, String::as_str);
             match client_at(&client, address) {
@@ -97,8 +99,9 @@ async fn layout(url: &str, access: &Access) -> RedisResult<Layout> {
 /// The id of the master in one range of CLUSTER SLOTS, and the `host:port` at which the locks reach it. The host is
 /// empty if they use that of the node that was asked.
 fn endpoint(range: &[Value]) -> Option<(String, String)> {
-    let master = range.get(2)?.as_sequence()?.get(..3)?.to_vec();
-    let (host, port, id): (Option<String>, u16, String) = from_redis_value(Value::Array(master)).ok()?;
+    let [_first_slot, _last_slot, master, ..] = range else { return None };
+    let host_port_and_id = master.as_sequence()?.get(..3)?.to_vec();
+    let (host, port, id): (Option<String>, u16, String) = from_redis_value(Value::Array(host_port_and_id)).ok()?;
     Some((id, format!("{}:{port}", host.filter(|host| host != "?").unwrap_or_default())))
 }
 
@@ -120,8 +123,10 @@ impl MasterState {
         let mut connection = connect(master, access).await?;
         let nodes: String = cmd("CLUSTER").arg("NODES").query_async(&mut connection).await?;
         // Written `[SLOT->-NODE]` or `[SLOT-<-NODE]`.
-        let open =
-            nodes.split_whitespace().filter_map(|field| field.strip_prefix('[')?.split_once('-')?.0.parse().ok());
+        let open = nodes.split_whitespace().filter_map(|field| {
+            let (slot, _node) = field.strip_prefix('[')?.split_once('-')?;
+            slot.parse().ok()
+        });
         let node_timeout = setting(&mut connection, NODE_TIMEOUT).await.and_then(|millis| {
             millis.parse().map(Duration::from_millis).map_err(|_| format!("`{millis}` is not understood"))
         });

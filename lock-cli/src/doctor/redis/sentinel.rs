@@ -8,7 +8,7 @@ use lock_any::store::redis::Access;
 use lock_redis::redis::{Client, RedisError, RedisResult, cmd};
 
 use super::server::{Known, Place, connect, known};
-use super::{address_of, check_each, client_at, reason, unreachable, without_topology};
+use super::{check_each, client_at, host_of, reason, unreachable, without_topology};
 use crate::doctor::failover::Failover;
 use crate::doctor::finding::Finding;
 
@@ -23,7 +23,8 @@ pub(super) async fn check(sentinels: &[String], master: &str, access: &Access) -
         Ok(settings) => settings,
         Err(error) => return vec![unreachable("the master", &error)],
     };
-    let name = address_of(&settings).0;
+    // In the URL of the master, its name stands in the place of the host.
+    let name = host_of(&settings);
     let answers = join_all(sentinels.iter().map(|url| Sentinel::ask(url, &name, access))).await;
     let (named, silent): (Vec<_>, Vec<_>) = answers.into_iter().partition(Result::is_ok);
     let named: Vec<_> = named.into_iter().flatten().collect();

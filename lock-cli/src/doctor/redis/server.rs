@@ -55,7 +55,7 @@ impl Server {
         let asked = unix_ms();
         let time = known("TIME", cmd("TIME").query_async::<(i64, i64)>(&mut connection).await);
         let answered = unix_ms();
-        let info = Info(known("INFO", cmd("INFO").query_async(&mut connection).await));
+        let info = Info { text: known("INFO", cmd("INFO").query_async(&mut connection).await) };
         let fences = match info.keys(client.get_connection_info().redis_settings().db()) {
             Ok(keys) => known("SCAN or PTTL", Fences::estimate(&mut connection, keys).await),
             Err(why) => Err(why),
@@ -76,11 +76,12 @@ impl Server {
     }
 
     pub(super) fn findings(&self, place: Place) -> Vec<Finding> {
-        let without_info = self.info.0.as_ref().err();
+        let without_info = self.info.text.as_ref().err();
         let without_info =
             without_info.map(|why| unchecked("settings", why).fix("use a user with +info, or ask its operator"));
         let memory = ["maxmemory", "total_system_memory"].into_iter();
         let memory = memory.filter_map(|name| self.info.field(&[name]).ok()?.parse().ok()).find(|bytes| *bytes > 0);
+        // A check that has nothing to report gives `Ok(None)`.
         let checks = [
             ("version", self.version().map(Some)),
             ("topology", self.role(place)),
@@ -207,12 +208,16 @@ impl Server {
 
     fn failed_save(&self) -> Known<Option<Finding>> {
         let fields = ["rdb_last_bgsave_status", "aof_last_write_status"];
-        let states = fields.map(|field| self.info.one_of(&[field], &["ok", "err"]));
-        let Some(failed) = states.iter().position(|state| *state == Ok("err")) else {
-            return states.into_iter().try_for_each(|state| state.map(drop)).map(|()| None);
+        let state = |field: &str| self.info.one_of(&[field], &["ok", "err"]);
+        let Some(failed) = fields.into_iter().find(|field| state(field) == Ok("err")) else {
+            // There is nothing to report only if each state is known.
+            for field in fields {
+                state(field)?;
+            }
+            return Ok(None);
         };
         let meaning = "the server cannot save its data, and then refuses new locks by default";
-        let finding = Finding::danger("saving", format!("{}: err", fields[failed]), meaning);
+        let finding = Finding::danger("saving", format!("{failed}: err"), meaning);
         Ok(Some(finding.fix("see its log, and free some disk space")))
     }
 
@@ -259,12 +264,14 @@ impl Server {
 
 /// The reply to INFO.
 #[derive(Debug)]
-struct Info(Known<String>);
+struct Info {
+    text: Known<String>,
+}
 
 impl Info {
     /// The value of a field. `names` are its spellings in Redis and Valkey.
     fn field(&self, names: &[&str]) -> Known<&str> {
-        let mut fields = self.0.as_ref()?.lines().filter_map(|line| line.split_once(':'));
+        let mut fields = self.text.as_ref()?.lines().filter_map(|line| line.split_once(':'));
         let value = fields.find(|(name, _)| names.contains(name)).map(|(_, value)| value.trim());
         value.ok_or_else(|| format!("INFO has no `{}`", names.join("` or `")))
     }
@@ -286,7 +293,7 @@ impl Info {
                 let keys = line.split(',').find_map(|part| part.strip_prefix("keys=")?.parse().ok());
                 keys.ok_or_else(|| format!("`{line}` is not understood"))
             }
-            Err(_) if self.0.as_ref().is_ok_and(|info| info.contains("# Keyspace")) => Ok(0),
+            Err(_) if self.text.as_ref().is_ok_and(|info| info.contains("# Keyspace")) => Ok(0),
             Err(why) => Err(why),
         }
     }
@@ -324,7 +331,7 @@ mod tests {
     use crate::doctor::finding::Level;
 
     fn findings(info: &str) -> Vec<Finding> {
-        let (info, refused) = (Info(Ok(info.replace(' ', "\r\n"))), || "refused".to_owned());
+        let (info, refused) = (Info { text: Ok(info.replace(' ', "\r\n")) }, || "refused".to_owned());
         let (appendfsync, save, clock_ahead, fences) = (Err(refused()), Err(refused()), Err(refused()), Err(refused()));
         Server { info, appendfsync, no_fsync_on_rewrite: Err(refused()), save, clock_ahead, fences }
             .findings(Place::Alone)

@@ -12,6 +12,16 @@ use crate::runtime;
 
 const CHECK: &str = "ensemble";
 
+/// What tells one ensemble from another.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Ensemble {
+    /// The members of an ensemble have the same users and paths, so servers that refuse the client count as another
+    /// ensemble.
+    Refusing,
+    /// The id of the client that holds the test lock there.
+    WithHolder(String),
+}
+
 /// One finding for each ensemble, if there are several.
 pub(super) async fn check(store: &ZooKeeper) -> Vec<Finding> {
     if store.hosts.len() < 2 {
@@ -29,10 +39,10 @@ pub(super) async fn check(store: &ZooKeeper) -> Vec<Finding> {
             Result::<_>::Ok(backend.inspect(&key).await?.holder)
         };
         match holder.await {
-            Ok(Some(holder)) => ensembles.entry(Some(holder)).or_default().push(host.clone()),
-            // The members of an ensemble have the same users and paths, so servers that refuse the client count as
-            // another ensemble.
-            Err(error) if error.kind() == ErrorKind::Rejected => ensembles.entry(None).or_default().push(host.clone()),
+            Ok(Some(holder)) => ensembles.entry(Ensemble::WithHolder(holder)).or_default().push(host.clone()),
+            Err(error) if error.kind() == ErrorKind::Rejected => {
+                ensembles.entry(Ensemble::Refusing).or_default().push(host.clone());
+            }
             Ok(None) => findings.push(Finding::unchecked(CHECK, format!("{host}: the test lock was lost"))),
             Err(error) => findings.push(Finding::unchecked(CHECK, error)),
         }
