@@ -81,7 +81,9 @@ impl<'a> Wait<'a> {
         loop {
             let next = tokio::select! {
                 biased;
-                acquired = acquire(client, self.locks, max_wait, self.is_standby) => return acquired.map(Ending::Acquired),
+                acquired = acquire(client, self.locks, max_wait, self.is_standby) => {
+                    return acquired.map(Ending::Acquired);
+                }
                 next = self.watch(client) => next,
             };
             if next == Next::Skip || self.poll(client).await? == Next::Skip {
