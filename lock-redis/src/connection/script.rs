@@ -293,7 +293,7 @@ impl Call<'_> {
 /// Whether the server is so slow that these calls should avoid round trips, at the price of larger requests. This
 /// applies only to a few calls, because many large requests could overload the server.
 fn should_save_round_trips(connection: &Connection, calls: &[Call<'_>]) -> bool {
-    calls.len() <= CALLS && connection.grown_request_limit().is_some()
+    calls.len() <= CALLS && connection.transport().grown_timeout().is_some()
 }
 
 /// How many of these calls fit into one pipeline or batch: from one to `most`.
