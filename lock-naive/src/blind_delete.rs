@@ -40,9 +40,12 @@ const NAME: &str = "naive-blind-delete";
 ///   this deletes that client's lock, and a third client can acquire it. The late holder's release still returns
 ///   "released" (S24).
 /// - **S29**: the renewal does not check the owner, so it can extend another client's lock.
-/// - **S04**: a retry after a lost reply finds the client's own entry and treats it as another client's.
 ///
 /// To fix this, compare the value and delete the key in one atomic step, as the script of `lock_redis::Token` does.
+///
+/// # What leaves it stuck
+///
+/// - **S04**: a retry after a lost reply finds the client's own entry and treats it as another client's.
 #[derive(Clone, Debug)]
 pub struct BlindDelete {
     pub(crate) redis: Connection,

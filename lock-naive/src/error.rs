@@ -4,7 +4,7 @@ use std::time::Duration;
 use lock_core::{Effect, Error, ErrorKind, LockKey};
 use redis::{ErrorKind as Kind, RedisError, ServerErrorKind};
 
-/// Maps an error of the client crate, from a request to `server`, to an [`Error`].
+/// Maps an error of the client library, from a request to `server`, to an [`Error`].
 pub(crate) fn from_redis(source: RedisError, server: &str, strategy: &str, operation: &'static str) -> Error {
     let source = if is_truncated(&source) {
         io::Error::new(io::ErrorKind::UnexpectedEof, "inside a reply").into()
@@ -32,8 +32,8 @@ fn without_arguments(error: RedisError) -> RedisError {
     }
 }
 
-/// Returns an error if the URL is invalid, or if the client crate would silently misread it. The error quotes no part
-/// of the URL, which may contain a password.
+/// Returns an error if the URL is invalid, or if the client library would silently misread it. The error quotes no
+/// part of the URL, which may contain a password.
 pub(crate) fn wrong_url(url: &str, strategy: &str) -> Option<Error> {
     let (_, rest) = url.split_once("://").unwrap_or_default();
     let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());

@@ -36,18 +36,21 @@ const NAME: &str = "naive-setnx-expire";
 ///
 /// # What breaks it
 ///
-/// - **S01, S02**: between SETNX and EXPIRE the lock has no ttl. If the client dies at that point, or the EXPIRE is
-///   lost, no client ever gets the lock again. `SET key id NX PX ms` (since Redis 2.6.12) is a single command and has
-///   no such gap.
 /// - **S19**: between GET and DEL the lease can end and another client can acquire the lock. The DEL then deletes that
 ///   client's lock.
 /// - **S29**: the renewal does not check the owner, so it can extend another client's lock.
-/// - **S04**: a retry after a lost reply finds the client's own entry and treats it as another client's.
-/// - **S05**: a SETNX that arrives after its caller has stopped waiting creates a lock without a ttl.
 ///
 /// EXPIRE counts whole seconds. If a ttl of half a second is truncated to 0, EXPIRE deletes the key at once, and every
 /// client acquires the lock (S03). This type refuses a ttl below 1 s and rounds fractions **up**. The grant reports the
 /// rounded ttl.
+///
+/// # What leaves it stuck
+///
+/// - **S01, S02**: between SETNX and EXPIRE the lock has no ttl. If the client dies at that point, or the EXPIRE is
+///   lost, no client ever gets the lock again. `SET key id NX PX ms` (since Redis 2.6.12) is a single command and has
+///   no such gap.
+/// - **S04**: a retry after a lost reply finds the client's own entry and treats it as another client's.
+/// - **S05**: a SETNX that arrives after its caller has stopped waiting creates a lock without a ttl.
 #[derive(Clone, Debug)]
 pub struct SetnxExpire {
     pub(crate) redis: Connection,

@@ -1,4 +1,5 @@
-//! Hooks with which the fault lab breaks a strategy on purpose, and finds its requests. They may change in any release.
+//! Hooks with which the fault lab gives a strategy deliberate flaws, and finds its requests. They may change in any
+//! release.
 
 use lock_core::LockKey;
 use lock_core::backend::Claim;

@@ -38,7 +38,7 @@ pub use connection::{
 pub use deadpool_redis;
 #[doc(hidden)]
 pub use deprecated::*;
-/// The client crate whose types the constructors of [`Connection`] take.
+/// The client library whose types the constructors of [`Connection`] take.
 pub use redis;
 #[doc(hidden)]
 pub use strategy::REPLICA_LUA;

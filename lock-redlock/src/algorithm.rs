@@ -91,7 +91,7 @@ impl Algorithm {
         let mut restoration = None;
         let outcome = match tally.verdict {
             Verdict::Won => {
-                // Step 4: the driver counts the holder's deadline from `sent_at`, and subtracts the drift.
+                // Step 4: `Locks` counts the holder's deadline from `sent_at`, and subtracts the drift.
                 let won = WonRound::new(number, round.clone());
                 let grant = Grant::new(claim.clone(), sent_at, ttl.given).with_state(Arc::<WonRound>::clone(&won));
                 let grant = if settings.fenced {

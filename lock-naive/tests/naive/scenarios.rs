@@ -30,9 +30,9 @@ async fn a_lock_without_a_ttl_can_be_inspected_and_released_by_force() {
     acquire(&client, &claim).await;
 }
 
-/// S02, but the client does not die: its driver undoes the acquisition.
+/// S02, but the client does not die: its keeper undoes the acquisition.
 #[tokio::test]
-async fn the_driver_undoes_an_acquisition_whose_expire_is_lost() {
+async fn the_keeper_undoes_an_acquisition_whose_expire_is_lost() {
     let server = RedisServer::start().unwrap();
     let proxy = Proxy::start(server.addr()).unwrap();
     let cut = proxy.when(Request::command("EXPIRE")).cut();

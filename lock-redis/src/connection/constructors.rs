@@ -93,7 +93,7 @@ impl Connection {
     /// Connects to the masters of a Redis Cluster. `nodes` are the URLs of some of its nodes.
     ///
     /// A lock and all its keys are on the node that has their slot. The connection follows slots that move and masters
-    /// that fail over. During such a change requests fail with `Unavailable`, and the driver retries them. A failover
+    /// that fail over. During such a change requests fail with `Unavailable`, and `Locks` retries them. A failover
     /// may lose locks: see the [guarantees](crate#guarantees).
     ///
     /// Where the servers support sharded channels (7.0), a release publishes on one, so that the message goes to one
@@ -159,7 +159,7 @@ impl Connection {
     /// All sentinels are asked at once, and the majority decides. If only a minority answers, those sentinels must
     /// agree, and one of them must confirm that it reaches a majority (`SENTINEL CKQUORUM`). The connection keeps
     /// listening to the sentinels, and leaves a master that they have replaced. A request may then fail with
-    /// `Unavailable`, and the driver retries it. Each held lock is confirmed at the new master, or reported as lost.
+    /// `Unavailable`, and `Locks` retries it. Each held lock is confirmed at the new master, or reported as lost.
     ///
     /// # Errors
     ///

@@ -89,7 +89,7 @@ impl Ledger {
         answers
     }
 
-    /// Records the release that `send` makes. If it fails, the driver repeats it.
+    /// Records the release that `send` makes. If it fails, the keeper repeats it.
     pub(crate) async fn release<F>(&self, grant: &Grant, send: impl FnOnce() -> F + Send) -> Result<Release>
     where
         F: Future<Output = Result<Release>> + Send,

@@ -62,7 +62,7 @@ impl MinReplicas {
         if let Err(failure @ Failure { cause: Cause::Replicas(message), .. }) = &answer {
             match undo.await {
                 Ok(_) => return Err(failure.clone().with_cause(Cause::Undone(message.clone()))),
-                // The effect stays unknown, so the driver abandons the claim.
+                // The effect stays unknown, so `Locks` abandons the claim.
                 Err(error) => {
                     // Only the kind is logged, because the message contains the key.
                     tracing::debug!(error = ?error.kind(), "a grant with too few replicas is not undone yet");

@@ -43,8 +43,8 @@ impl PubSubCommand {
         pipeline
     }
 
-    /// The outcome for each channel, or of the PING. An unexpected reply means that the client has taken a message of
-    /// the server for a reply. From then on, every reply belongs to another request.
+    /// The outcome for each channel, or of the PING. An unexpected reply means that the client library has taken a
+    /// message of the server for a reply. From then on, every reply belongs to another request.
     pub(crate) fn outcomes(self, answer: Value, channels: &[Arc<str>]) -> Vec<Result<(), Failure>> {
         let Value::Array(answers) = answer else { return vec![Err(mixed_up())] };
         if self == Self::Ping {
@@ -85,7 +85,7 @@ impl PubSubCommand {
 }
 
 /// Whether the server has accepted the MULTI before each SUNSUBSCRIBE. Otherwise that command may have run alone, and
-/// the client stays one reply behind.
+/// the client library stays one reply behind.
 pub(crate) fn has_begun_each_transaction(answer: &Value) -> bool {
     matches!(answer, Value::Array(answers) if answers.iter().step_by(3).all(|begun| *begun == Value::Okay))
 }

@@ -20,7 +20,7 @@ pub(crate) fn client(url: &str) -> Result<Client, Failure> {
     })
 }
 
-/// Finds what the client would silently misread, or would refuse without saying where the problem is.
+/// Finds what the client library would silently misread, or would refuse without saying where the problem is.
 fn problem_with(url: &str) -> Option<String> {
     let network = ["redis://", "rediss://", "valkey://", "valkeys://"].into_iter();
     let Some((scheme, rest)) = network.filter_map(|scheme| Some((scheme, url.strip_prefix(scheme)?))).next() else {

@@ -47,7 +47,7 @@ fn subscribers(node: &RedisServer, name: &str) -> u64 {
     node.command::<(String, u64)>(&["PUBSUB", "SHARDNUMSUB", &channel]).unwrap().1
 }
 
-/// Releases a lock. Retries while the cluster is being reconfigured, as the driver does.
+/// Releases a lock. Retries while the cluster is being reconfigured, as the keeper does.
 async fn release(backend: &dyn Backend, grant: &lock_core::backend::Grant) -> Release {
     let releasing = async {
         loop {
@@ -264,7 +264,7 @@ async fn a_waiter_subscribes_at_the_new_node_when_its_slot_moves() {
         let waiting = Arc::clone(&waiting);
         tokio::spawn(async move {
             loop {
-                // The driver also tries again.
+                // `Locks` also tries again.
                 if let Ok(Some(grant)) = waiting.acquire(&fixed_claim("a", millis(5_000)), &Stop::new()).await {
                     break grant;
                 }

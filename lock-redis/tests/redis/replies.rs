@@ -21,7 +21,7 @@ async fn an_acquire_whose_reply_was_lost_counts_once() {
             assert_eq!(fixture.server.holds("a").unwrap(), [1]);
         }
         assert_eq!(guard.release().await.unwrap(), Release::Released);
-        // The driver also abandons the claim after the release, because a copy of the first request could still arrive.
+        // `Locks` also abandons the claim after the release, because a copy of the first request could still arrive.
         eventually("the lock is free", async || !fixture.exists(&key_of(&*backend, "a"))).await;
     }
 }

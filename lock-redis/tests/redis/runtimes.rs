@@ -36,7 +36,7 @@ fn a_waiter_is_subscribed_again_when_the_runtime_of_the_connection_ends() {
         let backend = Arc::clone(&backend);
         async move {
             loop {
-                // An attempt that was under way when the runtime ended fails. The driver also waits again.
+                // An attempt that was under way when the runtime ended fails. `Locks` also waits again.
                 if let Ok(outcome) = backend.acquire(&fixed_claim(name, millis(5_000)), &Stop::new()).await {
                     break outcome;
                 }

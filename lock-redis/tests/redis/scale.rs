@@ -40,7 +40,7 @@ async fn no_command_gets_the_reply_of_another_while_many_channels_are_subscribed
             let (backend, claim, stop) = (Arc::clone(&backend), fixed_claim(name, millis(60_000)), stop.clone());
             tokio::spawn(async move {
                 loop {
-                    // An attempt that was under way when the connection was cut fails. The driver also waits again.
+                    // An attempt that was under way when the connection was cut fails. `Locks` also waits again.
                     if let Ok(outcome) = backend.acquire(&claim, &stop).await {
                         break outcome;
                     }

@@ -120,7 +120,7 @@ async fn a_waiter_is_subscribed_again_at_the_new_master() {
         tokio::spawn(async move {
             let claim = fixed_claim("a", millis(5_000));
             loop {
-                // The driver also tries again.
+                // `Locks` also tries again.
                 if let Ok(Some(grant)) = waiting.acquire(&claim, &Stop::new()).await {
                     break grant;
                 }

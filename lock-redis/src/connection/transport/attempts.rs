@@ -126,10 +126,10 @@ impl Attempts {
 }
 
 impl Attempt {
-    /// After its timeout, the task has `grace` to report its failure.
-    fn is_running(&self, now: Moment, grace: Duration) -> bool {
+    /// After its timeout, the task has `time_to_report` for its failure.
+    fn is_running(&self, now: Moment, time_to_report: Duration) -> bool {
         let failure = &self.progress.failure;
-        now < self.until.saturating_add(grace) && failure.has_changed().is_ok() && failure.borrow().is_none()
+        now < self.until.saturating_add(time_to_report) && failure.has_changed().is_ok() && failure.borrow().is_none()
     }
 }
 

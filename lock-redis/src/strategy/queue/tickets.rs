@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use lock_core::Moment;
 
-/// The tickets of waiters whose last request has failed, by claim. When the driver retries, the ticket restores the
+/// The tickets of waiters whose last request has failed, by claim. When `Locks` retries, the ticket restores the
 /// waiter's place, even if the server has lost its data meanwhile.
 #[derive(Debug, Default)]
 pub(crate) struct Tickets(Mutex<Kept>);

@@ -1,4 +1,4 @@
-//! A simulated client. It handles rounds as `algorithm.rs` and the driver do, but without tasks and sockets. Its
+//! A simulated client. It handles rounds as `algorithm.rs` and `Locks` do, but without tasks and sockets. Its
 //! rounds, timeouts, pauses and deadlines are the crate's own code.
 
 mod host;
