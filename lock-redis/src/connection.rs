@@ -125,8 +125,10 @@ impl Connection {
     /// Chooses a key for a test. In a cluster, this is the first of `candidates` whose master answers, so that a master
     /// which is down does not fail the constructor.
     pub(crate) fn choose_for_test<T>(&self, candidates: impl Fn(u32) -> T, key: impl Fn(&T) -> String) -> T {
-        // If the prefix has a hash tag, all candidates have the same slot.
-        let find = |cluster: &Cluster| (0..1_000).map(&candidates).find(|one| cluster.has_answered_for(&key(one)));
+        // The search needs an end, because all candidates have the same slot if the prefix has a hash tag.
+        const TRIES: u32 = 1_000;
+
+        let find = |cluster: &Cluster| (0..TRIES).map(&candidates).find(|one| cluster.has_answered_for(&key(one)));
         self.cluster().and_then(find).unwrap_or_else(|| candidates(0))
     }
 

@@ -30,6 +30,9 @@ use std::fmt;
 #[doc(hidden)]
 pub const REPLICA_LUA: &str = include_str!("strategy/replica.lua");
 
+/// How many requests in a row a waiter needs to take a free lock. lock-core uses it to let waiters have a turn.
+const REQUESTS_TO_ACQUIRE: u8 = 1;
+
 /// The scripts of a strategy, or their texts.
 #[doc(hidden)]
 #[derive(Clone, Copy)]

@@ -3,6 +3,7 @@
 pub(crate) mod address;
 pub(crate) mod info;
 pub(crate) mod pubsub_command;
+pub(crate) mod release_code;
 pub(crate) mod request;
 pub(crate) mod role;
 pub(crate) mod slot;

@@ -12,6 +12,9 @@ use tokio::time::sleep;
 /// How often the task shows that it runs. It counts as stalled after twice this time.
 const HEARTBEAT: Duration = Duration::from_millis(500);
 
+/// Lets a task stay where it runs. If it must be started again, it runs on the caller's runtime.
+pub(crate) const ANY_RUNTIME: Option<&Handle> = None;
+
 /// The task ends when this is dropped.
 #[derive(Default)]
 pub(crate) struct Background(Mutex<Option<Running>>);

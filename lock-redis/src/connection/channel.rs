@@ -13,11 +13,10 @@ use lock_core::cli::NO_DANGER;
 use lock_core::{ErrorKind, Release, Result};
 
 use crate::connection::Connection;
+use crate::connection::transport::permit::Needs;
 use crate::error::{CONNECT, Failure, explain};
 use crate::wire::pubsub_command::PubSubCommand;
-
-/// What a release script returns if the server has refused its message.
-const REFUSED: i64 = 2;
+use crate::wire::release_code::{MESSAGE_REFUSED, NOT_HELD};
 
 /// The user's permissions for the channels of one strategy. They decide whether its waiters are woken by push or poll.
 ///
@@ -96,25 +95,26 @@ impl Channel {
     /// server refused the message, which is logged once, and 0 if the lock was not held. If the message has
     /// receivers, the script may return 2 plus their number instead of 1.
     pub fn released(&self, answer: i64) -> Release {
-        if answer == REFUSED && !self.has_warned.swap(true, Ordering::Relaxed) {
+        if answer == MESSAGE_REFUSED && !self.has_warned.swap(true, Ordering::Relaxed) {
             tracing::warn!(
                 name: NO_DANGER,
                 "the user has lost the permission to publish, so waiters notice releases late; grant PUBLISH and the \
                  channel"
             );
         }
-        if answer > 0 { Release::Released } else { Release::NotHeld }
+        if answer > NOT_HELD { Release::Released } else { Release::NotHeld }
     }
 
     /// Returns how many waiters the channel `name` has. `answer` is [the result](Self::released) of a release script
     /// that has run over `connection`.
     #[must_use]
     pub fn waiters(connection: &Connection, name: &str, answer: i64) -> u64 {
-        if answer <= REFUSED {
+        if answer <= MESSAGE_REFUSED {
             return 0;
         }
         let own = connection.subscriber().and_then(|subscriber| subscriber.subscriptions.waiters(name));
-        let receivers = answer.abs_diff(REFUSED);
+        let receivers = answer.abs_diff(MESSAGE_REFUSED);
+        // The server counts all waiters of this connection as one receiver.
         own.map_or(receivers, |own| receivers - 1 + own as u64)
     }
 
@@ -140,14 +140,13 @@ impl Channel {
         self.permissions.publish && self.permissions.subscribe
     }
 
-    /// Waits for the lock whose releases are published on `name`. `is_dedicated` says that each attempt needs a
-    /// dedicated connection.
+    /// Waits for the lock whose releases are published on `name`.
     pub(crate) async fn wait<A, F>(
         &self,
         connection: &Connection,
         name: impl Fn() -> String + Send + Sync,
         stop: &Stop,
-        is_dedicated: bool,
+        needs: Needs,
         attempt: &A,
     ) -> Result<Option<Grant>>
     where
@@ -165,7 +164,7 @@ impl Channel {
                 Some(pool) => Either::Right(Box::pin(async {
                     tokio::select! {
                         biased;
-                        permit = pool.waiter_permit(is_dedicated) => {
+                        permit = pool.waiter_permit(needs) => {
                             // Created here, because a future that an async block captures is stored twice.
                             permit.run(attempt()).await
                         }

@@ -10,6 +10,7 @@ use redis::{Client, ProtocolVersion, PushInfo};
 use tokio::sync::mpsc::UnboundedReceiver;
 
 use super::Connection;
+use super::background::ANY_RUNTIME;
 use super::client::{client_of, clients_of, with_settings};
 use super::options::ConnectionOptions;
 use super::subscriptions::Subscriptions;
@@ -242,7 +243,8 @@ impl Connection {
     /// ```
     pub async fn from_manager(manager: ConnectionManager, options: ConnectionOptions) -> Result<Self> {
         options.check()?;
-        Self::new(ConnectionKind::Manager(Managed::new(manager, &options)), None, options).await
+        let no_subscriptions = None;
+        Self::new(ConnectionKind::Manager(Managed::new(manager, &options)), no_subscriptions, options).await
     }
 
     /// Uses a connection manager that the program already has, and the receiver of its push messages, which wake
@@ -321,8 +323,8 @@ impl Connection {
     pub async fn from_pool(pool: Pool, options: ConnectionOptions) -> Result<Self> {
         options.check()?;
         let pool = NamedPool::new(pool, &options);
-        let dedicated_pool = Some(pool.clone());
-        Ok(Self { dedicated_pool, ..Self::new(ConnectionKind::Pool(pool), None, options).await? })
+        let (dedicated_pool, no_subscriptions) = (Some(pool.clone()), None);
+        Ok(Self { dedicated_pool, ..Self::new(ConnectionKind::Pool(pool), no_subscriptions, options).await? })
     }
 
     /// Adds a pool of connections to the same server and database, for requests that need a dedicated connection:
@@ -402,6 +404,7 @@ impl Connection {
         Self::new(ConnectionKind::Own(Arc::new(multiplexed)), Some(subscriptions), options).await
     }
 
+    /// Connects, and checks the server. Without `subscriptions`, waiters poll.
     async fn new(
         kind: ConnectionKind,
         subscriptions: Option<Arc<Subscriptions>>,
@@ -414,7 +417,7 @@ impl Connection {
         if !connection.checks_later() {
             connection.transport.check_server().await?;
         }
-        connection.transport.watch_masters(None);
+        connection.transport.watch_masters(ANY_RUNTIME);
         Ok(connection)
     }
 }

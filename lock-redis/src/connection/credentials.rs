@@ -109,7 +109,7 @@ struct Subscription {
 
 impl Source {
     pub(crate) fn new(provider: impl StreamingCredentialsProvider + 'static) -> Self {
-        Self { provider: Box::new(provider), subscription: Mutex::new(Subscription::to(watch::channel(None).1)) }
+        Self { provider: Box::new(provider), subscription: Mutex::new(Subscription::closed()) }
     }
 
     pub(crate) fn subscribe(&self) -> watch::Receiver<Latest> {
@@ -133,7 +133,7 @@ impl Source {
     fn discard(&self, latest: &watch::Receiver<Latest>) {
         let mut subscription = self.lock();
         if subscription.latest.same_channel(latest) {
-            *subscription = Subscription::to(watch::channel(None).1);
+            *subscription = Subscription::closed();
         }
     }
 
@@ -162,24 +162,30 @@ impl Source {
         // Half of the timeout, so that the caller gets this error, which names the provider, before it times out.
         let limit = limit / 2;
         let mut latest = self.subscribe();
-        let value =
-            timeout(limit, latest.wait_for(Option::is_some)).await.map(|value| value.map(|value| value.clone()));
-        let message = match value {
-            Ok(Ok(Some(Ok(credentials)))) => return Ok((with_credentials(client, &credentials)?, latest)),
-            Ok(Ok(Some(Err(error)))) => {
-                self.discard(&latest);
-                format!("the credentials provider failed: {error}")
-            }
-            Ok(Err(_closed)) => "the credentials provider ended without returning any".to_owned(),
-            Ok(Ok(None)) | Err(_) => format!("the credentials provider returned none within {limit:?}"),
+        let failed = |message: String| Err(Cause::Credentials(message).into());
+        let provided = match timeout(limit, latest.wait_for(Option::is_some)).await {
+            Ok(Ok(value)) => value.clone().expect("it was waited for"),
+            Ok(Err(_closed)) => return failed("the credentials provider ended without returning any".to_owned()),
+            Err(_elapsed) => return failed(format!("the credentials provider returned none within {limit:?}")),
         };
-        Err(Cause::Credentials(message).into())
+        match provided {
+            Ok(credentials) => Ok((with_credentials(client, &credentials)?, latest)),
+            Err(error) => {
+                self.discard(&latest);
+                failed(format!("the credentials provider failed: {error}"))
+            }
+        }
     }
 }
 
 impl Subscription {
     fn to(latest: watch::Receiver<Latest>) -> Self {
         Self { latest, since: Moment::now() }
+    }
+
+    fn closed() -> Self {
+        let (_dropped_sender, latest) = watch::channel(None);
+        Self::to(latest)
     }
 
     fn is_stale(&self) -> bool {
@@ -195,16 +201,17 @@ impl fmt::Debug for Source {
 }
 
 /// Forwards the provider's values until the last receiver is dropped.
-async fn forward(mut value: impl Stream<Item = RedisResult<BasicAuth>> + Unpin, latest: watch::Sender<Latest>) {
+async fn forward(mut values: impl Stream<Item = RedisResult<BasicAuth>> + Unpin, latest: watch::Sender<Latest>) {
     let forwarding = async {
-        while let Some(value) = value.next().await {
+        while let Some(value) = values.next().await {
             if let Err(error) = &value {
                 tracing::warn!(%error, "the credentials provider for Redis failed");
             }
             latest.send_if_modified(|latest| {
                 let is_better = match (&value, &*latest) {
                     (Ok(new), Some(Ok(old))) => (new.username(), new.password()) != (old.username(), old.password()),
-                    (value, latest) => value.is_ok() || !matches!(latest, Some(Ok(_))),
+                    (Err(_), Some(Ok(_still_valid))) => false,
+                    (_, None | Some(Err(_))) => true,
                 };
                 if is_better {
                     *latest = Some(value);

@@ -12,7 +12,7 @@ use futures_util::future::BoxFuture;
 use lock_core::backend::batch::{CALLS, Outcome};
 use redis::{Cmd, FromRedisValue, Pipeline, RedisResult, Value};
 
-use self::batch::Batches;
+use self::batch::{Answer, Batches};
 pub(crate) use self::calls::Calls;
 #[cfg_attr(not(feature = "lab"), allow(unreachable_pub, reason = "only the hooks export it"))]
 pub use self::shortcut::Shortcut;
@@ -32,7 +32,9 @@ const PIPELINE_BYTES: usize = 64 * 1024;
 /// A Lua script and its digest.
 #[derive(Debug)]
 pub struct Script {
-    parts: (Shortcut, &'static str),
+    /// The two texts of which `source` and the text of a batch are made.
+    shortcut: Shortcut,
+    for_one_lock: &'static str,
     /// The text that the server gets.
     source: String,
     digest: String,
@@ -50,7 +52,8 @@ impl Script {
     pub(crate) fn with_shortcut(script: &'static str, shortcut: Shortcut) -> Self {
         let source = shortcut.alone(script);
         Self {
-            parts: (shortcut, script),
+            shortcut,
+            for_one_lock: script,
             digest: redis::Script::new(&source).get_hash().to_owned(),
             source,
             batches: None,
@@ -59,8 +62,7 @@ impl Script {
 
     /// Lets its calls over `connection` share requests, while `sharding` finds that one server has all their keys.
     pub(super) fn batch_on(&mut self, connection: &Connection, sharding: &Arc<Sharding>) {
-        let (shortcut, script) = self.parts;
-        let batches = Batches::new(connection.clone(), Arc::clone(sharding), shortcut.batch(script));
+        let batches = Batches::new(connection.clone(), Arc::clone(sharding), self.shortcut.batch(self.for_one_lock));
         self.batches = Some(AssertUnwindSafe(Arc::new(batches)));
     }
 
@@ -75,7 +77,7 @@ impl Script {
         connection: &Connection,
         call: &Call<'_>,
     ) -> impl Future<Output = Result<T, Failure>> + Send {
-        self.reply(connection, call, false).map(typed)
+        self.reply(connection, call, MayRun::Once).map(typed)
     }
 
     /// Like [`run`](Self::run), for a script that may run twice.
@@ -84,25 +86,29 @@ impl Script {
         connection: &Connection,
         call: &Call<'_>,
     ) -> impl Future<Output = Result<T, Failure>> + Send {
-        self.reply(connection, call, true).map(typed)
+        self.reply(connection, call, MayRun::Twice).map(typed)
     }
 
     /// The reply to the script. This is separate from its conversion, so that it is compiled only once.
     ///
     /// Each call of a backend allocates and copies this future. To keep it small, the steps that a call in a batch does
     /// not need are boxed.
-    async fn reply(&self, connection: &Connection, call: &Call<'_>, is_idempotent: bool) -> Result<Value, Failure> {
+    async fn reply(&self, connection: &Connection, call: &Call<'_>, may_run: MayRun) -> Result<Value, Failure> {
         let running = self.batches(connection).map(|batches| (batches, batches.enter()));
         if let Some((batches, running)) = &running
-            && let Ok(Outcome::Answered(Some(answer))) = batches.with_others(running, call).await
+            && let Ok(Outcome::Answered(answer)) = batches.with_others(running, call).await
         {
-            return answer.map_err(|failure| *failure);
+            match answer {
+                Answer::Replied(value) => return Ok(value),
+                Answer::Failed(failure) => return Err(*failure),
+                Answer::SendAlone => {}
+            }
         }
         let recovery = {
             let first = if connection.options().quick_start { self.eval(call) } else { self.evalsha(call) };
             match Box::pin(connection.transport().send(Request::One(&first))).await {
                 Ok(answer) => return Ok(answer),
-                Err(failure) => Box::pin(self.recover(connection, call, failure, is_idempotent)),
+                Err(failure) => Box::pin(self.recover(connection, call, failure, may_run)),
             }
         };
         recovery.await
@@ -114,14 +120,14 @@ impl Script {
         connection: &Connection,
         call: &Call<'_>,
         failure: Failure,
-        is_idempotent: bool,
+        may_run: MayRun,
     ) -> Result<Value, Failure> {
         let (transport, text) = (connection.transport(), self.eval(call));
         let answer =
             if failure.is_server_code("NOSCRIPT") { transport.send(Request::One(&text)).await } else { Err(failure) };
         match answer {
             // The first request may have been applied, so its error stays if the second one fails, too.
-            Err(failure) if is_idempotent && transport.should_repeat(&failure) => {
+            Err(failure) if may_run == MayRun::Twice && transport.should_repeat(&failure) => {
                 transport.send(Request::One(&text)).await.or(Err(failure))
             }
             Err(failure) if failure.is_command_missing() || failure.is_server_code("WRONGTYPE") => {
@@ -179,14 +185,17 @@ impl Script {
         let batched =
             match self.batches(connection).filter(|_| calls.len() > 1 && !should_save_round_trips(connection, calls)) {
                 Some(batches) => batches.run(calls).await,
-                None => vec![None; calls.len()],
+                None => vec![Answer::SendAlone; calls.len()],
             };
-        let left = calls.iter().zip(&batched).filter(|(_, answer)| answer.is_none()).map(|(call, _)| *call);
+        let left =
+            calls.iter().zip(&batched).filter(|(_, answer)| matches!(answer, Answer::SendAlone)).map(|(call, _)| *call);
         let mut alone = self.run_pipelined(connection, &mut Target::Any, &Vec::from_iter(left)).await.into_iter();
-        let answers = batched
-            .into_iter()
-            .map(|answer| answer.map(|answer| answer.map_err(|failure| *failure)).or_else(|| alone.next()));
-        answers.map(|answer| typed(answer.expect("each call has a result"))).collect()
+        let result = |answer| match answer {
+            Answer::Replied(value) => Ok(value),
+            Answer::Failed(failure) => Err(*failure),
+            Answer::SendAlone => alone.next().expect("each call has a result"),
+        };
+        batched.into_iter().map(result).map(typed).collect()
     }
 
     /// Sends a request for each call.
@@ -198,11 +207,11 @@ impl Script {
     ) -> Vec<Result<Value, Failure>> {
         let mut answers = Vec::with_capacity(calls.len());
         let mut rest = calls;
-        let first = if should_save_round_trips(connection, calls) { Self::eval } else { Self::evalsha };
+        let first_request = if should_save_round_trips(connection, calls) { Self::eval } else { Self::evalsha };
         while !rest.is_empty() {
             let calls;
             (calls, rest) = rest.split_at(fitting(rest, PIPELINE));
-            let mut chunk = target.run(connection, calls.iter().map(|call| first(self, call))).await;
+            let mut chunk = target.run(connection, calls.iter().map(|call| first_request(self, call))).await;
             let forgotten: Vec<_> = (0..calls.len())
                 .filter(|&at| matches!(&chunk[at], Err(failure) if failure.is_server_code("NOSCRIPT")))
                 .collect();
@@ -244,17 +253,21 @@ impl Script {
         });
         let key_in = |line: &str| {
             if let Some((_, rest)) = line.split_once("KEYS[") {
-                return call.keys.get(rest.split(']').next()?.parse::<usize>().ok()?.checked_sub(1)?);
+                let key_number: usize = rest.split(']').next()?.parse().ok()?;
+                return call.keys.get(key_number.checked_sub(1)?);
             }
-            let name = line.split_once("call('")?.1.split([',', ')']).nth(1)?.trim();
+            let (_, arguments) = line.split_once("call('")?;
+            let (_command, after_command) = arguments.split_once([',', ')'])?;
+            let name = after_command.split([',', ')']).next()?.trim();
             let at = names.split(", ").position(|known| known == name && !name.is_empty())?;
             // The release of a hold may pass only its first and its last key.
             call.keys.get(at).or_else(|| call.keys.last())
         };
-        let number =
-            message.split_once("user_script:").map(|(_, rest)| rest.split(|c: char| !c.is_ascii_digit()).next());
-        let line = match number {
-            Some(number) => self.source.lines().nth(number?.parse::<usize>().ok()?.checked_sub(1)?)?,
+        let line = match message.split_once("user_script:") {
+            Some((_, rest)) => {
+                let line_number: usize = rest.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()?;
+                self.source.lines().nth(line_number.checked_sub(1)?)?
+            }
             None => body.lines().find(|line| line.contains("redis.pcall('") && key_in(line).is_some())?,
         };
         let commands: Vec<_> = line.split("call('").skip(1).filter_map(|rest| rest.split('\'').next()).collect();
@@ -278,16 +291,30 @@ impl Call<'_> {
         self.keys.iter().chain(self.args).map(|arg| arg.len()).sum()
     }
 
-    /// The numbers of its keys and arguments.
-    const fn shape(&self) -> (usize, usize) {
-        (self.keys.len(), self.args.len())
+    const fn shape(&self) -> Shape {
+        Shape { keys: self.keys.len(), args: self.args.len() }
     }
 
     fn command(&self, name: &str, script: &str) -> Cmd {
+        // Three more words, and room for two of them: the name and the number of keys.
         let mut command = Cmd::with_capacity(3 + self.keys.len() + self.args.len(), self.len() + script.len() + 16);
         command.arg(name).arg(script).arg(self.keys.len()).arg(self.keys).arg(self.args);
         command
     }
+}
+
+/// How many keys and arguments a call has.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Shape {
+    keys: usize,
+    args: usize,
+}
+
+/// How often the server may run a call. One that may run twice can be repeated if its connection was closed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum MayRun {
+    Once,
+    Twice,
 }
 
 /// Whether the server is so slow that these calls should avoid round trips, at the price of larger requests. This

@@ -77,15 +77,19 @@ impl Sharding {
         let answers = answers.into_iter().collect::<RedisResult<Vec<_>>>().map_err(Failure::from);
         let is_temporary = answers.as_ref().is_err_and(Failure::is_temporary);
         let ends_at = sent_at.saturating_add(if is_temporary { RETRY_AFTER } else { LIFETIME });
+        let each_key_deleted = [const { Value::Int(1) }; KEYS];
         let problem = match answers {
-            Ok(answers) if answers.ends_with(&[const { Value::Int(1) }; KEYS]) => None,
+            Ok(answers) if answers.ends_with(&each_key_deleted) => None,
             Ok(_) => Some("the keys are spread over several servers".to_owned()),
             Err(refusal) => Some(refusal.problem()),
         };
         let is_one_server = problem.is_none();
         let before =
             self.latest().replace(Outcome { socket: Arc::downgrade(socket), ends_at, is_one_server, is_temporary });
-        if let Some(reason) = problem.filter(|_| before.is_none_or(|before| before.is_one_server)) {
+        let has_failed_before = before.is_some_and(|before| !before.is_one_server);
+        if let Some(reason) = problem
+            && !has_failed_before
+        {
             log_no_batches(&socket.server, &reason);
         }
         Ok(is_one_server)

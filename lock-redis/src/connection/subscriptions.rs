@@ -1,5 +1,6 @@
 //! Subscriptions, one per channel, managed by one task, the worker. The worker also checks that the connections are
-//! alive, with one request per connection. A failure on one node or channel does not delay the others.
+//! alive, with one request per connection. The reply is a *proof*: for a while, the waiters may rely on being woken.
+//! A failure on one node or channel does not delay the others.
 //!
 //! A subscription outlives its last waiter by [`LINGER`], because a client often waits for the same lock again soon.
 
@@ -59,6 +60,7 @@ pub(crate) enum PubSubNode {
 
 /// A request for some channels of one node.
 pub(super) struct Batch {
+    /// Lets a channel recognise the reply that it waits for. No channel waits for a ping, which has the number 0.
     pub(super) number: u64,
     pub(super) node: PubSubNode,
     pub(super) command: PubSubCommand,
@@ -94,7 +96,8 @@ impl Subscriptions {
 
     /// Adds a waiter to a channel, and returns at once. The waiter is woken when the server confirms the subscription.
     pub(crate) fn add(self: &Arc<Self>, name: &str) -> Subscription {
-        self.register(name).0
+        let (subscription, _confirmed) = self.register(name);
+        subscription
     }
 
     /// Adds a waiter to a channel. Returns a receiver for the confirmation, if the waiter should wait for it.
@@ -122,10 +125,9 @@ impl Subscriptions {
         let mut texts = push.data.into_iter().map(String::from_redis_value);
         match push.kind {
             PushKind::Message | PushKind::SMessage => {
-                if let Some(Ok(name)) = texts.next()
-                    && !texts.next().is_some_and(|message| message.is_ok_and(|text| self.hand_overs.deliver(&text)))
-                    && let Some(channel) = self.state().channels.get(&*name)
-                {
+                let Some(Ok(name)) = texts.next() else { return };
+                let is_hand_over = matches!(texts.next(), Some(Ok(message)) if self.hand_overs.deliver(&message));
+                if !is_hand_over && let Some(channel) = self.state().channels.get(&*name) {
                     channel.signal.wake_after_release();
                 }
             }
@@ -255,16 +257,15 @@ impl Subscriptions {
     fn joined(&self, batch: &Batch, answer: &Result<Option<PubSubReply>, Failure>, sent_at: Moment, limit: Duration) {
         let state = &mut *self.state();
         let are_pushes_lost = state.are_pushes_lost;
-        let outcome_of = |at: usize| match answer {
-            Ok(Some(PubSubReply { liveness, outcomes })) => outcomes.get(at)?.as_ref().map(|()| liveness).into(),
-            Ok(None) => None,
-            Err(failure) => Some(Err(failure)),
-        };
         for (at, name) in batch.channels.iter().enumerate() {
-            // The request only found the node of the channel, so the subscription itself comes next.
-            let Some(outcome) = outcome_of(at) else {
-                state.mark_unsubscribed(name, batch.number);
-                continue;
+            let outcome = match answer {
+                Ok(Some(reply)) if at < reply.outcomes.len() => reply.outcomes[at].as_ref().map(|()| &reply.liveness),
+                // The request only found the node of the channel, so the subscription itself comes next.
+                Ok(_) => {
+                    state.mark_unsubscribed(name, batch.number);
+                    continue;
+                }
+                Err(failure) => Err(failure),
             };
             if let Some(channel) = state.settle(name, batch.number, outcome) {
                 channel.joining.drain(..).for_each(|joining| {
@@ -291,7 +292,8 @@ impl Subscriptions {
             let Some(channel) = state.channels.get_mut(name) else { continue };
             channel.pause = Duration::ZERO;
             let failure = reply.and_then(|reply| reply.outcomes.get(at)?.as_ref().err());
-            if !failure.is_some_and(|failure| TEMPORARY.iter().any(|code| failure.is_server_code(code))) {
+            let is_temporary = failure.is_some_and(|failure| TEMPORARY.iter().any(|code| failure.is_server_code(code)));
+            if !is_temporary {
                 channel.nodes.retain(|node| *node != batch.node);
             } else if channel.waiters == 0 {
                 state.changed.remove(name);

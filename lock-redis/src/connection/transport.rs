@@ -52,7 +52,7 @@ use lock_core::cli::NO_DANGER;
 use redis::{Cmd, FromRedisValue, Pipeline, Value};
 use tokio::runtime::Handle;
 
-use crate::connection::background::Background;
+use crate::connection::background::{ANY_RUNTIME, Background};
 use crate::connection::identity::Identity;
 use crate::connection::subscriptions::{PubSubNode, PubSubReply};
 use crate::connection::transport::cluster::Cluster;
@@ -60,13 +60,13 @@ use crate::connection::transport::dedicated::{DedicatedConnection, DedicatedSock
 use crate::connection::transport::failovers::Failovers;
 use crate::connection::transport::manager::Managed;
 use crate::connection::transport::multiplexed::Multiplexed;
-use crate::connection::transport::permit::WaiterPermit;
+use crate::connection::transport::permit::{Needs, WaiterPermit};
 use crate::connection::transport::pool::NamedPool;
 use crate::connection::transport::pubsub::PubSub;
 use crate::connection::transport::reconnector::Server;
 use crate::error::{CONNECT, Cause, Failure, explain};
 use crate::wire::info;
-use crate::wire::pubsub_command::PubSubCommand;
+use crate::wire::pubsub_command::{ChannelKind, PubSubCommand};
 use crate::wire::request::{Request, from_replica, typed};
 
 /// How long a known identity is used over a manager, a pool or a cluster, which do not report when they reconnect.
@@ -214,7 +214,7 @@ impl Transport {
 
     /// Returns the reply as the server sent it. The callers convert it, so that this is compiled only once.
     pub(crate) async fn send(&self, request: Request<'_>) -> Result<Value, Failure> {
-        self.watch_masters(None);
+        self.watch_masters(ANY_RUNTIME);
         let answer = match &*self.connection {
             ConnectionKind::Own(multiplexed) => multiplexed.send(request, self.limit).await,
             // Boxed, to keep this future small for the usual kind of connection.
@@ -244,11 +244,10 @@ impl Transport {
         matches!(*self.connection, ConnectionKind::Manager(_)) && failure.is_closed()
     }
 
-    /// Waits until a waiter may try to acquire. Over a pool, waiters leave one connection free. `is_dedicated` says
-    /// that the attempt needs a dedicated connection.
-    pub(crate) async fn attempt_permit(&self, is_dedicated: bool) -> WaiterPermit {
+    /// Waits until a waiter may try to acquire. Over a pool, waiters leave one connection free.
+    pub(crate) async fn attempt_permit(&self, needs: Needs) -> WaiterPermit {
         let ConnectionKind::Pool(pool) = &*self.connection else { return WaiterPermit::default() };
-        pool.waiter_permit(is_dedicated).await
+        pool.waiter_permit(needs).await
     }
 
     /// The pool, if all requests use one.
@@ -382,7 +381,9 @@ impl Transport {
                 return pubsub.send_pubsub(command, channels, self.limit()).await;
             }
             match &*self.connection {
-                ConnectionKind::Own(multiplexed) => multiplexed.send_pubsub(command, channels, false, self.limit).await,
+                ConnectionKind::Own(multiplexed) => {
+                    multiplexed.send_pubsub(command, channels, ChannelKind::Plain, self.limit).await
+                }
                 ConnectionKind::Cluster(cluster) => cluster.send_pubsub(node, command, channels).await,
                 ConnectionKind::Manager(managed) => managed.send_pubsub(command, channels, self.limit).await,
                 ConnectionKind::Pool(pool) => {

@@ -92,12 +92,12 @@ impl Entries {
         type Replies =
             (RedisResult<Option<Vec<u8>>>, RedisResult<i64>, RedisResult<Option<u64>>, RedisResult<(String, u64)>);
         let found: Result<Replies, Failure> = connection.transport().pipeline(pipeline.ignore_errors()).await;
-        let (value, remaining, token, waiters) = found.map_err(|failure| self.explain(&failure, "inspect", key))?;
+        let (value, pttl, token, waiters) = found.map_err(|failure| self.explain(&failure, "inspect", key))?;
         let value =
             value.map_err(|error| self.explain(&Failure::from(error).at(&connection.server()), "inspect", key))?;
         // If this client uses no fencing tokens, a stored token belongs to another client.
         let token = token.ok().flatten().filter(|_| self.has_fence());
-        let entry = Found { value, remaining: remaining.ok(), token };
+        let entry = Found { value, pttl: pttl.ok(), token };
         // Waiters that poll cannot be counted.
         let waiters = waiters.ok().filter(|_| channel.pushes()).map(|(_, waiters)| waiters);
         Ok(entry.inspection(waiters))
@@ -124,8 +124,8 @@ impl Entries {
 /// What the server has stored for one lock.
 pub(crate) struct Found {
     pub(crate) value: Option<Vec<u8>>,
-    /// The reply to PTTL.
-    pub(crate) remaining: Option<i64>,
+    /// The reply to PTTL, if it was read.
+    pub(crate) pttl: Option<i64>,
     /// The last fencing token.
     pub(crate) token: Option<u64>,
 }
@@ -138,9 +138,9 @@ impl Found {
             return inspection;
         };
         inspection.held = true;
-        inspection.remaining = self.remaining.and_then(answer::remaining);
+        inspection.remaining = self.pttl.and_then(answer::remaining);
         match parse_value(&value) {
-            Some((claim, is_hold, label)) => {
+            Some(Holder { claim, is_hold, label }) => {
                 inspection.holders = is_hold.then_some(1);
                 inspection.label = label.map(ToOwned::to_owned);
                 inspection.holder = Some(claim.to_owned());
@@ -161,11 +161,21 @@ pub(crate) fn is_group(inspection: &Inspection) -> bool {
     inspection.holder.as_deref() == Some(keys::GROUP)
 }
 
-/// Parses a value that this crate has written: `<claim>[~<size>][:label]`. Returns the claim, whether it has a size,
-/// and the label. A size means that the lock is being handed over to a reader or a permit.
-fn parse_value(value: &str) -> Option<(&str, bool, Option<&str>)> {
-    let (claim, label) = value.split_once(':').map_or((value, None), |(claim, label)| (claim, Some(label)));
-    let with_size = claim.split_once('~').filter(|(_, size)| size.parse::<u16>().is_ok());
-    let (claim, is_hold) = with_size.map_or((claim, false), |(claim, _)| (claim, true));
-    (claim.len() == 32 && claim.bytes().all(|byte| byte.is_ascii_hexdigit())).then_some((claim, is_hold, label))
+/// The parts of a value that this crate has written.
+struct Holder<'a> {
+    claim: &'a str,
+    /// Whether the value has a size, which means that the lock is being handed over to a reader or a permit.
+    is_hold: bool,
+    label: Option<&'a str>,
+}
+
+/// Parses `<claim>[~<size>][:label]`.
+fn parse_value(value: &str) -> Option<Holder<'_>> {
+    let (id, label) = value.split_once(':').map_or((value, None), |(id, label)| (id, Some(label)));
+    let holder = match id.split_once('~') {
+        Some((claim, size)) if size.parse::<u16>().is_ok() => Holder { claim, is_hold: true, label },
+        _ => Holder { claim: id, is_hold: false, label },
+    };
+    let is_ours = holder.claim.len() == keys::ID_DIGITS && holder.claim.bytes().all(|byte| byte.is_ascii_hexdigit());
+    is_ours.then_some(holder)
 }

@@ -12,9 +12,11 @@ use lock_core::{LockKey, Mode, Owner, Release, Result};
 
 use crate::connection::{Call, Connection, Script, guarantees};
 use crate::strategy::entry::{Found, is_group};
+use crate::strategy::fence::ANY_GRANT;
 use crate::strategy::ledger::Ledger;
 use crate::strategy::queue::input::ScriptInput;
 use crate::strategy::queue::options::FairOptions;
+use crate::strategy::queue::tickets::NO_TICKET;
 use crate::strategy::queue::{Queue, holds};
 use crate::strategy::{keys, probe};
 
@@ -160,12 +162,12 @@ impl Fair {
     async fn probe_waiting(&self) -> Result<()> {
         let holder = probe::claim(&self.queue.connection, &self.queue.entries.prefix);
         let next = Claim::new(holder.key.clone(), Owner::random(), holder.lease);
-        let (input, ticket) = (ScriptInput::new(&self.queue, &next, "acquire")?, AtomicU64::new(0));
+        let (input, ticket) = (ScriptInput::new(&self.queue, &next, "acquire")?, AtomicU64::new(NO_TICKET));
         self.queue.try_acquire(&holder).await?;
         self.queue.send_acquire(&next, &input, Some(&ticket)).await?;
-        self.queue.release(&holder, None, "release").await?;
+        self.queue.release(&holder, ANY_GRANT, "release").await?;
         self.queue.send_acquire(&next, &input, Some(&ticket)).await?;
-        self.queue.release(&next, None, "release").await.map(drop)
+        self.queue.release(&next, ANY_GRANT, "release").await.map(drop)
     }
 }
 
@@ -210,16 +212,16 @@ impl Backend for Fair {
 
     async fn abandon(&self, claim: &Claim) -> Result<Undone> {
         // A delayed acquire request may still reach the server after this release.
-        self.queue.release(claim, None, "abandon").await.map(|_| Undone::MayStillLand)
+        self.queue.release(claim, ANY_GRANT, "abandon").await.map(|_| Undone::MayStillLand)
     }
 
     async fn inspect(&self, key: &LockKey) -> Result<Inspection> {
         let lock = self.queue.entries.key(key, "inspect")?;
         let keys = [&*lock, &keys::sibling(keys::FENCE, &lock), &keys::sibling(keys::ALIVE, &lock)];
         let found = self.inspect.run(&self.queue.connection, &Call { keys: &keys, args: &[] }).await;
-        let (value, remaining, token, waiters) =
+        let (value, pttl, token, waiters) =
             found.map_err(|failure| self.queue.entries.explain(&failure, "inspect", key))?;
-        let inspection = Found { value, remaining: Some(remaining), token }.inspection(Some(waiters));
+        let inspection = Found { value, pttl: Some(pttl), token }.inspection(Some(waiters));
         if is_group(&inspection) {
             return holds::inspect(&self.queue.connection, &self.queue.entries, key).await;
         }

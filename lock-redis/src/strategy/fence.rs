@@ -7,6 +7,9 @@ use crate::connection::{Call, Connection, Digits, Script};
 use crate::error::Failure;
 use crate::strategy::keys;
 
+/// Stands in place of a token, if a request is for whichever grant its claim has.
+pub(crate) const ANY_GRANT: Option<FencingToken> = None;
+
 /// The argument for a token. Without one, a request is for every grant of its claim.
 pub(crate) fn argument(token: Option<FencingToken>) -> Digits {
     token.map_or(Digits::NONE, |token| Digits::of_number(token.value()))
@@ -19,7 +22,7 @@ pub(crate) async fn release(
     key: &str,
     args: &[&str],
 ) -> Result<i64, Failure> {
-    let (token, others) = args.split_last().expect("the token is an argument");
+    let (token, without_token) = args.split_last().expect("the token is an argument");
     if !token.is_empty() {
         match script.run(connection, &Call { keys: &[key, &keys::sibling(keys::FENCE, key)], args }).await {
             // While a cluster moves the keys of a lock, it may refuse requests with several of them.
@@ -27,5 +30,5 @@ pub(crate) async fn release(
             answer => return answer,
         }
     }
-    script.run(connection, &Call { keys: &[key], args: others }).await
+    script.run(connection, &Call { keys: &[key], args: without_token }).await
 }

@@ -8,7 +8,7 @@ use lock_core::backend::Inspection;
 use lock_core::{Effect, FencingToken, LockKey, Owner, Result};
 use redis::{FromRedisValue, RedisResult};
 
-use crate::connection::Connection;
+use crate::connection::{Connection, Digits};
 use crate::error::Failure;
 use crate::strategy::entry::{Entries, Found, is_group};
 use crate::strategy::{fence, keys};
@@ -32,15 +32,17 @@ impl Target {
     ) -> Result<Self> {
         let explain = |failure| entries.explain(&failure, "force_release", key).with_effect(Effect::None);
         let lock = entries.key(key, "force_release")?;
-        let (last, value): (_, Option<Vec<u8>>) = read(connection, "GET", &lock).await.map_err(explain)?;
-        let token = last.map(FencingToken::value).filter(|&token| token > 0 && entries.has_fence());
-        let found = Found { value: value.clone(), remaining: None, token }.inspection(None);
-        let Some(value) = value.filter(|_| seen.is_none_or(|seen| found.has_grant_of(seen))) else {
+        let (last, value): (LastToken, Option<Vec<u8>>) = read(connection, "GET", &lock).await.map_err(explain)?;
+        let token = last.token().map(FencingToken::value).filter(|_| entries.has_fence());
+        let found = Found { value: value.clone(), pttl: None, token }.inspection(None);
+        let is_meant = seen.is_none_or(|seen| found.has_grant_of(seen));
+        let Some(value) = value.filter(|_| is_meant) else {
             // A random value, so that the script ends nothing.
             return Ok(Self { fence: None, holds: None, args: vec![format!("{:032x}", Owner::random().bits())] });
         };
-        let args = vec![escaped(&value), fence::argument(last).to_string()];
-        let mut target = Self { fence: last.map(|_| keys::sibling(keys::FENCE, &lock)), holds: None, args };
+        let args = vec![escaped(&value), last.argument().to_string()];
+        let fence = last.is_readable().then(|| keys::sibling(keys::FENCE, &lock));
+        let mut target = Self { fence, holds: None, args };
         let is_handed_over = found.holders.is_some();
         if is_handed_over || is_group(&found) {
             let set = keys::sibling(keys::HOLDS, &lock);
@@ -56,22 +58,61 @@ impl Target {
     }
 }
 
+/// What the fence of a lock has.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LastToken {
+    Stored(FencingToken),
+    /// The lock has had no token, or its fence has expired.
+    Missing,
+    /// The fence is forbidden, or has something other than a token.
+    Unreadable,
+}
+
+impl LastToken {
+    fn parse(text: &[u8]) -> Self {
+        match String::from_utf8_lossy(text).parse() {
+            Ok(0) => Self::Missing,
+            Ok(token) => Self::Stored(FencingToken::new(token)),
+            Err(_) => Self::Unreadable,
+        }
+    }
+
+    pub(crate) fn token(self) -> Option<FencingToken> {
+        if let Self::Stored(token) = self { Some(token) } else { None }
+    }
+
+    pub(crate) fn is_readable(self) -> bool {
+        self != Self::Unreadable
+    }
+
+    /// The argument for a script. A missing token is zero, so that the script spares a grant that has got one since.
+    pub(crate) fn argument(self) -> Digits {
+        match self {
+            Self::Stored(token) => fence::argument(Some(token)),
+            Self::Missing => Digits::of_number(0),
+            Self::Unreadable => fence::argument(fence::ANY_GRANT),
+        }
+    }
+}
+
 /// Reads the last token, and then `lock` with `command`. In this order, the token cannot belong to a newer grant than
-/// the value does. The token is zero if there is none, and `None` if the fence is not readable.
+/// the value does.
 pub(crate) async fn read<T: FromRedisValue + Send>(
     connection: &Connection,
     command: &str,
     lock: &str,
-) -> Result<(Option<FencingToken>, T), Failure> {
+) -> Result<(LastToken, T), Failure> {
     let mut pipeline = redis::pipe();
     pipeline.cmd("GET").arg(keys::sibling(keys::FENCE, lock)).cmd(command).arg(lock);
     let (last, found): (RedisResult<Option<Vec<u8>>>, RedisResult<T>) =
         connection.transport().pipeline(pipeline.ignore_errors()).await?;
     let failure = |error| Failure::from(error).at(&connection.server());
     let found = found.map_err(failure)?;
-    let last = if_readable(last.map_err(failure))?;
-    let last = last.and_then(|text| text.map_or(Some(0), |text| String::from_utf8_lossy(&text).parse().ok()));
-    Ok((last.map(FencingToken::new), found))
+    let last = match if_readable(last.map_err(failure))? {
+        Some(stored) => stored.as_deref().map_or(LastToken::Missing, LastToken::parse),
+        None => LastToken::Unreadable,
+    };
+    Ok((last, found))
 }
 
 /// Returns `None` for a key that is forbidden or has another type. So a forced release works whatever the other keys

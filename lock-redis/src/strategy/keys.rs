@@ -21,6 +21,9 @@ pub(crate) const HOLDS: &str = "hasp-queue:holds";
 /// The value of a lock that readers or permits hold.
 pub(crate) const GROUP: &str = "~shared";
 
+/// How many hex digits the id of a claim or of an owner has.
+pub(crate) const ID_DIGITS: usize = 32;
+
 /// The reserved namespace that `key` begins with, if any. Such a key cannot be a lock.
 pub(crate) fn reserved(key: &str) -> Option<&'static str> {
     let namespaces = [FENCE, RELEASED, QUEUE, ALIVE];
@@ -65,7 +68,7 @@ pub(crate) fn joined<const N: usize>(parts: &[&str; N]) -> String {
 /// The id of a claim as 32 hex digits, followed by a colon and its label if it has one.
 pub(crate) fn of_claim(claim: &Claim) -> String {
     let label = claim.label.as_deref();
-    let mut text = String::with_capacity(32 + label.map_or(0, |label| 1 + label.len()));
+    let mut text = String::with_capacity(ID_DIGITS + label.map_or(0, |label| 1 + label.len()));
     push_hex(&mut text, claim.id.bits());
     if let Some(label) = label {
         text.push(':');
@@ -78,14 +81,14 @@ pub(crate) fn of_claim(claim: &Claim) -> String {
 pub(crate) fn of_hold(claim: &Claim) -> String {
     let text = of_claim(claim);
     let Some(size) = claim.mode.stored_size() else { return text };
-    let (id, label) = text.split_at(32);
+    let (id, label) = text.split_at(ID_DIGITS);
     joined(&[id, "~", &size.to_string(), label])
 }
 
 /// Appends `bits` as 32 hex digits.
 pub(crate) fn push_hex(text: &mut String, bits: u128) {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
-    let mut digits = [0; 32];
+    let mut digits = [0; ID_DIGITS];
     for (two, byte) in digits.chunks_exact_mut(2).zip(bits.to_be_bytes()) {
         two[0] = DIGITS[usize::from(byte >> 4)];
         two[1] = DIGITS[usize::from(byte & 15)];

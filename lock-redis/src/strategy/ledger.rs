@@ -22,7 +22,7 @@ use tokio::time::sleep;
 
 use self::records::{Entry, Records};
 use crate::connection::Connection;
-use crate::connection::background::Background;
+use crate::connection::background::{ANY_RUNTIME, Background};
 use crate::error::server_code;
 use crate::strategy::{keys, probe};
 
@@ -40,6 +40,7 @@ struct Active {
     connection: Connection,
     prefix: String,
     records: Arc<Records>,
+    /// The same strategy without a ledger, which sends the confirmations and the repeated releases.
     plain: Arc<dyn Backend>,
     task: Background,
 }
@@ -75,7 +76,7 @@ impl Ledger {
         F: Future<Output = Vec<Result<Renewal>>> + Send,
     {
         let Some(active) = &self.0 else { return send().await };
-        active.ensure_running(None);
+        active.ensure_running(ANY_RUNTIME);
         batch.iter().filter(|renew| renew.last).for_each(|renew| active.records.begin_release(renew.grant));
         let answers = send().await;
         answers.iter().flatten().for_each(|renewal| active.watch_lease(renewal.sent_at, renewal.ttl));
@@ -95,7 +96,7 @@ impl Ledger {
         F: Future<Output = Result<Release>> + Send,
     {
         let Some(active) = &self.0 else { return send().await };
-        active.ensure_running(None);
+        active.ensure_running(ANY_RUNTIME);
         active.records.begin_release(grant);
         let sent_at = Moment::now();
         send().await.inspect(|_| active.records.released(grant, sent_at, Duration::ZERO))

@@ -34,13 +34,16 @@ use self::holds::HoldScripts;
 use self::input::ScriptInput;
 use self::options::FairOptions;
 use self::place::Place;
-use self::tickets::Tickets;
+use self::tickets::{NO_TICKET, Tickets};
 use crate::connection::subscriber::Subscriber;
+use crate::connection::transport::permit::Needs;
 use crate::connection::{Call, Channel, Connection, Script};
 use crate::error::Failure;
 use crate::strategy::entry::{self, Entries};
+use crate::strategy::fence::ANY_GRANT;
 use crate::strategy::force::Target;
 use crate::strategy::{Scripts, answer, fence, keys, renewal};
+use crate::wire::release_code::{MESSAGE_REFUSED, RELEASED};
 
 /// The queues that one client uses.
 #[derive(Debug)]
@@ -79,6 +82,9 @@ const REFUSED: i64 = 2;
 /// A group holds the lock, and may have room for waiters now. `holds/release.lua` admits them.
 const ADMIT: i64 = 3;
 
+/// Stands in place of a ticket, if the claim does not join the queue.
+const WITHOUT_JOINING: Option<&AtomicU64> = None;
+
 impl Queue {
     /// The scripts that may run in batches. Holds are acquired and released alone, because each may admit many waiters.
     pub(crate) fn batched_scripts(&mut self) -> [&mut Script; 4] {
@@ -88,23 +94,22 @@ impl Queue {
     /// Asks for the lock without waiting.
     pub(crate) async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
         let input = ScriptInput::new(self, claim, "acquire")?;
-        Ok(answer::granted(self.attempt(claim, &input, None).await?))
+        Ok(answer::granted(self.attempt(claim, &input, WITHOUT_JOINING).await?))
     }
 
     /// Waits in the queue. Returns `None` after `stop`, and has left the queue by then.
     pub(crate) async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
         let input = ScriptInput::new(self, claim, "acquire")?;
-        // Zero until the server has given a ticket.
         let ticket = AtomicU64::new(self.tickets.take(claim.id.bits()));
         let waited = match self.connection.subscriber().filter(|_| self.channel.pushes()) {
             Some(subscriber) => self.listen(claim, &input, stop, subscriber, &ticket).await,
             None => self.poll(claim, &input, stop, &ticket).await,
         };
         match waited {
-            Ok(None) => self.release(claim, None, "acquire").await.map(|_| None),
+            Ok(None) => self.release(claim, ANY_GRANT, "acquire").await.map(|_| None),
             Ok(granted) => Ok(granted),
             Err(error) => match ticket.into_inner() {
-                0 => Err(error),
+                NO_TICKET => Err(error),
                 ticket => {
                     self.tickets.keep(claim.id.bits(), ticket, self.options.life());
                     // The claim is still in the queue, whatever happened to the last request.
@@ -130,7 +135,7 @@ impl Queue {
             None => {
                 // A waiter must subscribe before it joins the queue, or a release would skip it. So the first request
                 // has no ticket.
-                match self.send_in_turn(claim, input, stop, None).await? {
+                match self.send_in_turn(claim, input, stop, WITHOUT_JOINING).await? {
                     None => return Ok(None),
                     Some(Answer::Granted(grant)) => return Ok(Some(grant)),
                     Some(Answer::Waiting(_)) => {}
@@ -141,7 +146,7 @@ impl Queue {
         let hand_overs = subscriber.subscriptions.hand_overs.expect(claim.id.bits());
         // Boxed, like its future below, because most waiters do not have this subscription.
         let of_token =
-            self.is_woken_by_token.then(|| Box::new(subscriber.subscriptions.add(&keys::channel_of(&input.keys[0]))));
+            self.is_woken_by_token.then(|| Box::new(subscriber.subscriptions.add(&keys::channel_of(&input.lock))));
         loop {
             subscriber.ensure_worker();
             // Before the request, so that a message that overtakes its reply is not missed.
@@ -168,7 +173,8 @@ impl Queue {
     /// Polls, because no message can reach this client. A release still reserves the lock for it when its turn comes.
     async fn poll(&self, claim: &Claim, input: &ScriptInput, stop: &Stop, ticket: &AtomicU64) -> Result<Option<Grant>> {
         let attempt = || self.attempt(claim, input, Some(ticket));
-        self.channel.wait(&self.connection, String::new, stop, false, &attempt).await
+        let no_channel = String::new;
+        self.channel.wait(&self.connection, no_channel, stop, Needs::AnyConnection, &attempt).await
     }
 
     /// Makes one attempt. That may take several requests, because a script removes a limited number of dead waiters.
@@ -194,7 +200,7 @@ impl Queue {
         let permit = tokio::select! {
             biased;
             () = stop.fired() => return Ok(None),
-            permit = self.connection.transport().attempt_permit(false) => permit,
+            permit = self.connection.transport().attempt_permit(Needs::AnyConnection) => permit,
         };
         permit.run(self.send_acquire(claim, input, ticket)).await.map(Some)
     }
@@ -207,26 +213,27 @@ impl Queue {
         ticket: Option<&AtomicU64>,
     ) -> Result<Answer> {
         let ticket_text = ticket.map(|ticket| ticket.load(Ordering::Relaxed).to_string()).unwrap_or_default();
-        let [value, entry, fence_ttl, publish, channels, pickup_ttl] = input.args.each_ref().map(|arg| &**arg);
+        let [value, entry, fence_ttl, publish, channels, pickup_ttl] = input.common_args();
         let (ttl, life) = (&*input.ttl.millis, &*self.life);
         let args = [value, entry, fence_ttl, publish, channels, pickup_ttl, ttl, life, &ticket_text];
-        let [lock, fence, order, alive] = input.keys.each_ref().map(|key| &**key);
-        let keys = [lock, fence, order, alive, input.holds.as_deref().unwrap_or_default()];
-        let (script, keys) =
-            if input.holds.is_some() { (&self.holds.acquire, &keys[..]) } else { (&self.scripts.acquire, &keys[..4]) };
-        let call = Call { keys, args: &args };
+        let [lock, fence, queue, alive] = input.common_keys();
+        let (script, call) = match &input.holds {
+            None => (&self.scripts.acquire, Call { keys: &[lock, fence, queue, alive], args: &args }),
+            Some(holds) => (&self.holds.acquire, Call { keys: &[lock, fence, queue, alive, holds], args: &args }),
+        };
         let sent_at = Moment::now();
         let answer: Result<Vec<i64>, _> = script.run_idempotent(&self.connection, &call).await;
         let answer = answer.map_err(|failure| self.entries.explain(&failure, "acquire", &claim.key))?;
-        let number = |number: i64| u64::try_from(number).unwrap_or_default();
+        let unsigned = |number: i64| u64::try_from(number).unwrap_or_default();
+        // `acquire.lua` describes the two forms of the answer.
         match *answer {
             [token] if token > 0 => {
                 let grant = Grant::new(claim.clone(), sent_at, input.ttl.given);
-                Ok(Answer::Granted(grant.with_fencing_token(FencingToken::new(number(token)))))
+                Ok(Answer::Granted(grant.with_fencing_token(FencingToken::new(unsigned(token)))))
             }
             [0, pttl, ahead, .., given_ticket, left] => {
                 if let Some(ticket) = ticket {
-                    ticket.store(number(given_ticket), Ordering::Relaxed);
+                    ticket.store(unsigned(given_ticket), Ordering::Relaxed);
                 }
                 let ahead = u32::try_from(ahead).unwrap_or(u32::MAX);
                 Ok(Answer::Waiting(Place { remaining: answer::remaining(pttl), ahead, is_unfinished: left == MORE }))
@@ -249,7 +256,8 @@ impl Queue {
     /// Renews exclusive locks in batches.
     async fn renew_locks(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
         let add = |renew: &Renew<'_>, calls: &mut _| renewal::add_entry(&self.entries, renew, calls);
-        renewal::run(&self.connection, None, &self.scripts.renew, self.entries.strategy, batch, &add).await
+        let min_replicas = None;
+        renewal::run(&self.connection, min_replicas, &self.scripts.renew, self.entries.strategy, batch, &add).await
     }
 
     /// Releases the lock if the claim holds it, and removes the claim from the queue. Hands the lock over if it is free
@@ -264,14 +272,17 @@ impl Queue {
             return self.release_hold(claim, token, operation).await;
         }
         let input = ScriptInput::new(self, claim, operation)?;
-        let [value, entry, fence_ttl, publish, channels, pickup_ttl] = input.args.each_ref().map(|arg| &**arg);
-        let args = &[value, entry, fence_ttl, publish, channels, pickup_ttl, &fence::argument(token)];
-        let call = Call { keys: &input.keys.each_ref().map(|key| &**key), args };
+        let [value, entry, fence_ttl, publish, channels, pickup_ttl] = input.common_args();
+        let token = &*fence::argument(token);
+        let args = &[value, entry, fence_ttl, publish, channels, pickup_ttl, token];
+        let call = Call { keys: &input.common_keys(), args };
         let freed = match self.free(&self.scripts.release, &call, &input).await {
             // While a cluster moves the keys of a lock to another node, it may refuse requests with several of them.
             // The waiters then find the free lock by themselves.
             Err(failure) if failure.is_server_code("TRYAGAIN") => {
-                fence::release(&self.release_alone, &self.connection, &input.keys[0], &[value, "", "", args[6]]).await
+                let (no_channel, no_publish) = ("", "");
+                let args = [value, no_channel, no_publish, token];
+                fence::release(&self.release_alone, &self.connection, &input.lock, &args).await
             }
             freed => freed,
         };
@@ -284,8 +295,8 @@ impl Queue {
         let nobody = Claim::new(key.clone(), Owner::random(), Lease::default());
         let input = ScriptInput::new(self, &nobody, "force_release")?;
         let target = Target::read(&self.connection, &self.entries, key, seen).await?;
-        let keys: Vec<_> = input.keys.iter().chain(&target.holds).map(String::as_str).collect();
-        let args: Vec<_> = input.args.iter().chain(&target.args).map(String::as_str).collect();
+        let keys: Vec<_> = input.common_keys().into_iter().chain(target.holds.as_deref()).collect();
+        let args: Vec<_> = input.common_args().into_iter().chain(target.args.iter().map(String::as_str)).collect();
         let freed = self.free(&self.scripts.force_release, &Call { keys: &keys, args: &args }, &input).await;
         self.released(freed, "force_release", key)
     }
@@ -295,8 +306,8 @@ impl Queue {
         Ok(self.channel.released(answer))
     }
 
-    /// Runs a script that releases the lock, and completes the hand-over. Returns 0 if the lock was not released, 1 if
-    /// it was, and 2 if it was released but the server refused the message to the next waiter.
+    /// Runs a script that releases the lock, and completes the hand-over. Returns a
+    /// [release code](crate::wire::release_code).
     async fn free(&self, script: &Script, call: &Call<'_>, input: &ScriptInput) -> Result<i64, Failure> {
         let (released, mut left): (i64, i64) = script.run(&self.connection, call).await?;
         while left == MORE {
@@ -305,11 +316,11 @@ impl Queue {
             left = answer.map_or_else(|failure| hand_over_failed(&failure), |(_, left)| left);
         }
         if left == ADMIT {
-            left = Box::pin(self.leave_group(input, None))
+            left = Box::pin(self.leave_group(input, ANY_GRANT))
                 .await
                 .map_or_else(|failure| hand_over_failed(&failure), |_| DONE);
         }
-        Ok(if released == 1 && left == REFUSED { 2 } else { released })
+        Ok(release_code(released, left))
     }
 }
 
@@ -318,7 +329,8 @@ impl Queue {
     /// Renews readers and permits in batches.
     async fn renew_holds(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
         let add = |renew: &Renew<'_>, calls: &mut _| renewal::add_entry(&self.entries, renew, calls);
-        renewal::run(&self.connection, None, &self.holds.renew, self.entries.strategy, batch, &add).await
+        let min_replicas = None;
+        renewal::run(&self.connection, min_replicas, &self.holds.renew, self.entries.strategy, batch, &add).await
     }
 
     /// Renews a batch that contains holds.
@@ -345,15 +357,16 @@ impl Queue {
     /// Removes the claim from the group and from the queue, and admits the waiters that fit. The result is that of
     /// [`free`](Queue::free).
     async fn leave_group(&self, input: &ScriptInput, token: Option<FencingToken>) -> Result<i64, Failure> {
-        let [lock, fence, order, alive] = input.keys.each_ref().map(|key| &**key);
-        let [value, entry, fence_ttl, publish, channels, pickup_ttl] = input.args.each_ref().map(|arg| &**arg);
+        let [lock, fence, queue, alive] = input.common_keys();
+        let [value, entry, fence_ttl, publish, channels, pickup_ttl] = input.common_args();
         let (holds, of_token) = (keys::sibling(keys::HOLDS, lock), keys::channel_of(lock));
         let args = &[value, entry, fence_ttl, publish, channels, pickup_ttl, &of_token, &fence::argument(token)];
-        let call = Call { keys: &[lock, fence, order, alive, &holds], args };
+        let call = Call { keys: &[lock, fence, queue, alive, &holds], args };
         let (released, mut left): (i64, i64) = match self.holds.release.run(&self.connection, &call).await {
             // While a cluster moves a slot, it refuses a request if one of its keys does not exist.
             Err(failure) if failure.is_server_code("TRYAGAIN") => {
-                self.holds.release.run(&self.connection, &Call { keys: &[lock, &holds], args: &args[..7] }).await?
+                let [without_token @ .., _token] = args;
+                self.holds.release.run(&self.connection, &Call { keys: &[lock, &holds], args: without_token }).await?
             }
             answer => answer?,
         };
@@ -361,7 +374,7 @@ impl Queue {
             let answer = self.holds.release.run::<(i64, i64)>(&self.connection, &call).await;
             left = answer.map_or_else(|failure| hand_over_failed(&failure), |(_, left)| left);
         }
-        Ok(if released == 1 && left == REFUSED { 2 } else { released })
+        Ok(release_code(released, left))
     }
 }
 
@@ -374,7 +387,8 @@ impl Queue {
         let channel = Channel::probe(&connection, &sample, name).await?;
         // A reservation lasts only for the pickup ttl, so a waiter must poll more often than that.
         let channel = channel.with_longest_poll_interval(options.pickup_ttl() / 2);
-        Ok(Self::with_channel(connection, entries, channel, options, format!("{:016x}", Owner::random().bits() >> 64)))
+        let client = format!("{:016x}", Owner::random().bits() >> 64);
+        Ok(Self::with_channel(connection, entries, channel, options, client))
     }
 
     /// The queues of the same client, without batches.
@@ -431,6 +445,11 @@ pub(crate) const SCRIPTS: Scripts<&str> = Scripts {
         include_str!("queue/force_release.lua")
     ),
 };
+
+/// Combines the two numbers that a script of the queue returns into one code, as `Token`'s script returns it.
+fn release_code(released: i64, left: i64) -> i64 {
+    if released == RELEASED && left == REFUSED { MESSAGE_REFUSED } else { released }
+}
 
 /// Logs that a request to hand the lock over has failed. It is not repeated, because the waiters retry by themselves.
 fn hand_over_failed(failure: &Failure) -> i64 {

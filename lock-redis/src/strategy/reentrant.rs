@@ -26,7 +26,7 @@ use self::options::ReentrantOptions;
 use crate::connection::{Call, Calls, Channel, Connection, Script, Ttl, guarantees};
 use crate::error::{Failure, explain};
 use crate::strategy::ledger::Ledger;
-use crate::strategy::{Scripts, answer, fence, force, renewal};
+use crate::strategy::{REQUESTS_TO_ACQUIRE, Scripts, answer, fence, force, renewal, replication};
 
 const NAME: &str = "redis-reentrant";
 
@@ -42,7 +42,7 @@ pub struct Reentrant {
 }
 
 impl Reentrant {
-    /// Step 1, once. A waiter repeats it whenever the lock may have become free.
+    /// Step 1, once. A waiter repeats it whenever the lock may have become free. Only a waiter has a `stop`.
     async fn attempt(&self, claim: &Claim, ttl: &Ttl, names: &Names, stop: Option<&Stop>) -> Result<Attempt> {
         let call = Call {
             keys: &[claim.key.as_str(), &names.fence],
@@ -90,7 +90,8 @@ impl Reentrant {
             let ttl = self.ttl(renew.ttl, "renew", &claim.key)?;
             let names = Names::new(&claim.key, "renew")?;
             let token = fence::argument(renew.grant.fencing_token);
-            let args = &[&*owner(claim), &id(claim), &ttl.millis, &ttl.fence_millis, renewal::is_last(renew), &token];
+            let args =
+                &[&*owner(claim), &id(claim), &ttl.millis, &ttl.fence_millis, renewal::is_last_argument(renew), &token];
             calls.push(&Call { keys: &[claim.key.as_str(), &names.fence], args });
             Ok(ttl.given)
         };
@@ -107,7 +108,7 @@ impl Reentrant {
         let answer = fence::release(&self.scripts.release, &self.connection, claim.key.as_str(), &args).await;
         let answer = answer.map_err(|failure| explain_key(&failure, operation, &claim.key))?;
         if let Some(grant) = grant {
-            grant.report_waiters(Channel::waiters(&self.connection, &channel, answer), 1);
+            grant.report_waiters(Channel::waiters(&self.connection, &channel, answer), REQUESTS_TO_ACQUIRE);
         }
         Ok(self.channel.released(answer))
     }
@@ -123,12 +124,13 @@ impl Reentrant {
             return Err(clash::error("force_release", key));
         }
         let fields = fields.iter().map(|field| (String::from_utf8_lossy(field).into_owned(), String::new()));
-        let found = layout::inspection(fields, last.filter(|last| last.value() > 0));
-        let owner = found.holder.as_deref().filter(|_| seen.is_none_or(|seen| found.has_grant_of(seen)));
+        let found = layout::inspection(fields, last.token());
+        let is_meant = seen.is_none_or(|seen| found.has_grant_of(seen));
+        let owner = found.holder.as_deref().filter(|_| is_meant);
         let channel = self.channel.to_publish(names.channel);
         let call = Call {
-            keys: &[key.as_str(), &names.fence][..if last.is_some() { 2 } else { 1 }],
-            args: &[&channel, self.channel.publish(), owner.unwrap_or_default(), &fence::argument(last)],
+            keys: if last.is_readable() { &[key.as_str(), &names.fence] } else { &[key.as_str()] },
+            args: &[&channel, self.channel.publish(), owner.unwrap_or_default(), &last.argument()],
         };
         Ok(self.channel.released(self.scripts.force_release.run(&self.connection, &call).await.map_err(explain)?))
     }
@@ -163,9 +165,9 @@ impl Backend for Reentrant {
     async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
         let ttl = self.ttl(claim.lease.ttl(), "acquire", &claim.key)?;
         let names = Names::new(&claim.key, "acquire")?;
-        let (channel, is_dedicated) = (|| names.channel.clone(), self.options.min_replicas.is_some());
+        let (channel, needs) = (|| names.channel.clone(), replication::needs(self.options.min_replicas));
         let attempt = || self.attempt(claim, &ttl, &names, Some(stop));
-        Ok(self.ledger.granted(self.channel.wait(&self.connection, channel, stop, is_dedicated, &attempt).await?))
+        Ok(self.ledger.granted(self.channel.wait(&self.connection, channel, stop, needs, &attempt).await?))
     }
 
     async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
@@ -271,7 +273,8 @@ impl Reentrant {
         // The ledger's renewals do not move the holder's deadline, so they need not wait for replicas.
         let options = ReentrantOptions { min_replicas: None, ..reentrant.options };
         let plain = || Self::plain(reentrant.connection.clone(), options, reentrant.channel.duplicate());
-        let ledger = Ledger::new(&reentrant.connection, "", || Arc::new(plain()));
+        let no_prefix = "";
+        let ledger = Ledger::new(&reentrant.connection, no_prefix, || Arc::new(plain()));
         Ok(Self { ledger, ..reentrant })
     }
 

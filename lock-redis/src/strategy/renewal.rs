@@ -18,7 +18,7 @@ pub(crate) fn add_entry(entries: &Entries, renew: &Renew<'_>, calls: &mut Calls)
     let ttl = entries.ttl(renew.ttl, "renew", &claim.key)?;
     let key = entries.key(&claim.key, "renew")?;
     let token = fence::argument(renew.grant.fencing_token.filter(|_| entries.has_fence()));
-    let args = &[&*keys::of_hold(claim), &ttl.millis, &ttl.fence_millis, is_last(renew), &token];
+    let args = &[&*keys::of_hold(claim), &ttl.millis, &ttl.fence_millis, is_last_argument(renew), &token];
     match entries.fence(&key) {
         None => calls.push(&Call { keys: &[&key], args }),
         Some(fence) if claim.mode.is_exclusive() => calls.push(&Call { keys: &[&key, &fence], args }),
@@ -27,7 +27,8 @@ pub(crate) fn add_entry(entries: &Entries, renew: &Renew<'_>, calls: &mut Calls)
     Ok(ttl.given)
 }
 
-pub(crate) const fn is_last(renew: &Renew<'_>) -> &'static str {
+/// The argument that tells a script whether this is the last renewal of its grant.
+pub(crate) const fn is_last_argument(renew: &Renew<'_>) -> &'static str {
     if renew.last { "1" } else { "0" }
 }
 

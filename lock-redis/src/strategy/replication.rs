@@ -7,6 +7,7 @@ use futures_util::future::{BoxFuture, join_all};
 use lock_core::{Effect, Error, ErrorKind, Lease, Release, Result};
 
 use crate::connection::transport::dedicated::{DedicatedConnection, Purpose};
+use crate::connection::transport::permit::Needs;
 use crate::connection::{Call, Connection, Script};
 use crate::error::{CONNECT, Cause, Failure, explain};
 use crate::wire::request::Request;
@@ -90,8 +91,9 @@ impl MinReplicas {
             let answer = answers.pop().expect("each call has a result");
             match answer {
                 Err(failure) => {
-                    cluster.failed(call.keys[0], &failure);
-                    let is_moving = matches!(&failure.cause, Cause::Redis(error) if error.redirect_node().is_some());
+                    let lock = call.keys[0];
+                    cluster.failed(lock, &failure);
+                    let is_moving = failure.is_redirect();
                     let message = || "the slot of the lock is being moved to another node".to_owned();
                     Err(if is_moving { Cause::Master(message()).into() } else { failure })
                 }
@@ -116,7 +118,7 @@ impl MinReplicas {
         };
         let server = dedicated.server();
         let mut answers = script.run_all_on(connection, &mut dedicated, calls).await;
-        if !answers.iter().any(|answer| matches!(answer, Ok(1..))) {
+        if !answers.iter().any(has_written) {
             dedicated.end(answers.iter().all(Result::is_ok));
             return answers;
         }
@@ -125,7 +127,7 @@ impl MinReplicas {
             Ok(replicas) => format!("{replicas} of {} had the lock within {:?}", self.count, self.limit),
             Err(failure) => format!("WAIT failed: {}", failure.problem()),
         };
-        for answer in answers.iter_mut().filter(|answer| matches!(answer, Ok(1..))) {
+        for answer in answers.iter_mut().filter(|answer| has_written(answer)) {
             *answer = Err(Failure::from(Cause::Replicas(message.clone())).at(&server));
         }
         answers
@@ -145,4 +147,14 @@ impl MinReplicas {
         dedicated.end(answer.is_ok());
         answer
     }
+}
+
+/// The connection that an attempt to acquire needs. `WAIT` blocks its connection.
+pub(crate) fn needs(min_replicas: Option<MinReplicas>) -> Needs {
+    if min_replicas.is_some() { Needs::DedicatedConnection } else { Needs::AnyConnection }
+}
+
+/// Whether a script has granted or renewed its lock.
+fn has_written(answer: &std::result::Result<i64, Failure>) -> bool {
+    matches!(answer, Ok(1..))
 }

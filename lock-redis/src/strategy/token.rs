@@ -38,11 +38,12 @@ use crate::strategy::entry::{self, Entries, is_group};
 use crate::strategy::force::Target;
 use crate::strategy::ledger::Ledger;
 use crate::strategy::queue::holds;
-use crate::strategy::{Scripts, answer, fence, keys, renewal};
+use crate::strategy::{REQUESTS_TO_ACQUIRE, Scripts, answer, fence, keys, renewal, replication};
 #[cfg(feature = "deadpool")]
 use crate::{
     connection::transport::{failovers::Failovers, pool::NamedPool},
     strategy::watch,
+    wire::release_code::NOT_HELD,
 };
 
 #[doc = include_str!("token/doc.md")]
@@ -133,7 +134,7 @@ impl Token {
         };
         let answer = answer.map_err(|failure| self.entries.explain(&failure, operation, &claim.key))?;
         if let Some(grant) = grant {
-            grant.report_waiters(Channel::waiters(&self.connection, &channel, answer), 1);
+            grant.report_waiters(Channel::waiters(&self.connection, &channel, answer), REQUESTS_TO_ACQUIRE);
         }
         Ok(self.channel.released(answer))
     }
@@ -167,7 +168,7 @@ impl Token {
     ) -> Result<i64, Failure> {
         match watch::unlock(pool, self.connection.options().request_limit, key, value, token, channel).await {
             // The lock is not ours, unless this is a replica that lags. Only the script can detect that.
-            Ok(0) => self.unlock_by_script(key, value, token, channel).await,
+            Ok(NOT_HELD) => self.unlock_by_script(key, value, token, channel).await,
             // A full server refuses every command inside a transaction, even DEL, but a script may delete there.
             Err(failure) if failure.is_server_code("OOM") => self.unlock_by_script(key, value, token, channel).await,
             answer => answer,
@@ -268,9 +269,9 @@ impl Backend for Token {
         let ttl = self.entries.ttl(claim.lease.ttl(), "acquire", &claim.key)?;
         let key = self.entries.key(&claim.key, "acquire")?;
         let channel = || keys::channel_of(&key);
-        let is_dedicated = self.options.min_replicas.is_some();
+        let needs = replication::needs(self.options.min_replicas);
         let attempt = || self.attempt(claim, &ttl, &key);
-        Ok(self.ledger.granted(self.channel.wait(&self.connection, channel, stop, is_dedicated, &attempt).await?))
+        Ok(self.ledger.granted(self.channel.wait(&self.connection, channel, stop, needs, &attempt).await?))
     }
 
     async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {

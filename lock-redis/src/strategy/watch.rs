@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use deadpool_redis::Connection;
-use lock_core::FencingToken;
 use lock_core::backend::RequestLimit;
+use lock_core::{FencingToken, Release};
 use redis::{RedisResult, Value};
 
 use crate::connection::transport::pool::NamedPool;
 use crate::error::{Cause, Failure};
 use crate::strategy::keys;
+use crate::wire::release_code::{MESSAGE_REFUSED, NOT_HELD, RELEASED};
 use crate::wire::request::with_timeout;
 
 /// How often the key may change between WATCH and EXEC before the release fails. A late renewal of the same claim
@@ -30,27 +31,28 @@ pub(crate) async fn unlock(
 ) -> Result<i64, Failure> {
     let mut pooled = pool.take(limit).await?;
     let answer = unlock_on(&mut pooled.connection, pool.limit(), limit, key, value, token).await;
-    if answer.is_err() {
-        // The connection may still watch the key, or may not answer, so it does not go back to the pool.
-        pooled.end(false);
-        return answer.map_err(|failure| failure.at(&pool.server()));
-    }
-    let is_deleted = answer.is_ok_and(|deleted| deleted > 0);
-    if !is_deleted || channel.is_empty() {
-        return Ok(i64::from(is_deleted));
+    match answer {
+        Err(failure) => {
+            // The connection may still watch the key, or may not answer, so it does not go back to the pool.
+            pooled.close();
+            return Err(failure.at(&pool.server()));
+        }
+        Ok(Release::Released) if channel.is_empty() => return Ok(RELEASED),
+        Ok(Release::Released) => {}
+        Ok(Release::NotHeld) => return Ok(NOT_HELD),
     }
     // The lock is released, even if the message fails.
     let mut publish = redis::cmd("PUBLISH");
     match with_timeout(pool.limit(), limit, publish.arg(channel).arg("0").query_async::<u32>(&mut pooled.connection))
         .await
     {
-        Err(failure) if failure.is_refusal() => Ok(2),
+        Err(failure) if failure.is_refusal() => Ok(MESSAGE_REFUSED),
         Err(_unanswered) => {
-            pooled.end(false);
-            Ok(1)
+            pooled.close();
+            Ok(RELEASED)
         }
-        Ok(0) => Ok(1),
-        Ok(receivers) => Ok(2 + i64::from(receivers)),
+        Ok(0) => Ok(RELEASED),
+        Ok(receivers) => Ok(MESSAGE_REFUSED + i64::from(receivers)),
     }
 }
 
@@ -61,7 +63,7 @@ async fn unlock_on(
     key: &str,
     value: &str,
     token: Option<FencingToken>,
-) -> Result<i64, Failure> {
+) -> Result<Release, Failure> {
     let mut watch = redis::pipe();
     watch.cmd("WATCH").arg(key).ignore().cmd("GET").arg(key);
     if token.is_some() {
@@ -72,11 +74,13 @@ async fn unlock_on(
     delete.cmd("DEL").arg(key).cmd("EXEC").ignore_errors();
     for _ in 0..TRIES {
         let found: Vec<Option<Vec<u8>>> = with_timeout(growing, limit, watch.query_async(connection)).await?;
-        let text = |at: usize| std::str::from_utf8(found.get(at)?.as_deref()?).ok();
-        let last = text(1).and_then(|last| last.parse().ok()).map(FencingToken::new);
-        if text(0) != Some(value) || last.or(token) != token {
+        let mut texts = found.iter().map(|reply| std::str::from_utf8(reply.as_deref()?).ok());
+        let holder = texts.next().flatten();
+        let last_token = texts.next().flatten().and_then(|last| last.parse().ok()).map(FencingToken::new);
+        let is_other_grant = last_token.is_some() && last_token != token;
+        if holder != Some(value) || is_other_grant {
             with_timeout(growing, limit, redis::cmd("UNWATCH").exec_async(connection)).await?;
-            return Ok(0);
+            return Ok(Release::NotHeld);
         }
         // The next commands wait for the reply to MULTI. If MULTI were refused, a DEL sent with it would run on its
         // own, on a key that another client may have acquired.
@@ -85,7 +89,7 @@ async fn unlock_on(
             with_timeout(growing, limit, delete.query_async(connection)).await?;
         queued?;
         if let Some((deleted,)) = done? {
-            return Ok(deleted);
+            return Ok(if deleted > 0 { Release::Released } else { Release::NotHeld });
         }
         // EXEC returned nil: the key was changed or has expired since WATCH, so it is read again.
     }

@@ -188,7 +188,7 @@ proptest! {
     #[test]
     fn a_stored_claim_is_read_back(claim in claims(), token in 1..1_u64 << 53) {
         let value = Some(keys::of_claim(&claim).into_bytes());
-        let inspection = Found { value, remaining: None, token: Some(token) }.inspection(None);
+        let inspection = Found { value, pttl: None, token: Some(token) }.inspection(None);
         prop_assert_eq!(inspection.holder, Some(format!("{:032x}", claim.id.bits())));
         prop_assert_eq!(inspection.label.as_deref(), claim.label.as_deref());
         prop_assert_eq!(inspection.fencing_token, Some(FencingToken::new(token)));
@@ -200,13 +200,13 @@ proptest! {
             damaged(one_of(&["0123456789abcdef0123456789abcdef:host:7"])).prop_map(String::into_bytes),
             vec(any::<u8>(), 0..40),
         ],
-        remaining in any::<i64>(),
+        pttl in any::<i64>(),
     ) {
         let digits = value.iter().take_while(|byte| byte.is_ascii_hexdigit()).count();
         // A size may follow the claim of a reader or a permit.
         prop_assume!(value.get(32) != Some(&b'~'));
         let is_claim = digits == 32 && matches!(value.get(32), None | Some(b':'));
-        let inspection = Found { value: Some(value), remaining: Some(remaining), token: Some(7) }.inspection(None);
+        let inspection = Found { value: Some(value), pttl: Some(pttl), token: Some(7) }.inspection(None);
         prop_assert_eq!((inspection.held, inspection.fencing_token.is_some()), (true, is_claim));
     }
 

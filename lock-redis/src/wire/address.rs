@@ -23,7 +23,8 @@ impl Address {
     /// The address to which a MOVED or ASK reply of this server redirects a request. A reply without a host means the
     /// same host.
     pub(crate) fn redirected(&self, error: &RedisError) -> Option<Self> {
-        let (host, port) = error.redirect_node()?.0.rsplit_once(':')?;
+        let (node, _slot) = error.redirect_node()?;
+        let (host, port) = node.rsplit_once(':')?;
         let host = if host.is_empty() { &self.host } else { host };
         Some(Self { host: host.to_owned(), port: port.parse().ok()? })
     }

@@ -16,6 +16,14 @@ pub(crate) enum PubSubCommand {
     Ping,
 }
 
+/// Which commands a channel needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ChannelKind {
+    Plain,
+    /// The channel belongs to a slot of a cluster.
+    Sharded,
+}
+
 impl PubSubCommand {
     /// The pipeline to send. It has the same number of commands for each channel.
     ///
@@ -25,7 +33,7 @@ impl PubSubCommand {
     ///
     /// The empty transaction before SSUBSCRIBE tests the permission for MULTI and EXEC. Without that permission, a
     /// subscription could not be ended.
-    pub(crate) fn request(self, channels: &[Arc<str>], is_sharded: bool) -> Pipeline {
+    pub(crate) fn request(self, channels: &[Arc<str>], kind: ChannelKind) -> Pipeline {
         let mut pipeline = Pipeline::with_capacity(channels.len().max(1));
         pipeline.ignore_errors();
         if self == Self::Ping {
@@ -33,11 +41,14 @@ impl PubSubCommand {
             return pipeline;
         }
         for channel in channels {
-            match (self == Self::Subscribe, is_sharded) {
-                (true, false) => pipeline.cmd("SUBSCRIBE").arg(&**channel),
-                (false, false) => pipeline.cmd("UNSUBSCRIBE").arg(&**channel),
-                (true, true) => pipeline.cmd("MULTI").cmd("EXEC").cmd("SSUBSCRIBE").arg(&**channel),
-                (false, true) => pipeline.cmd("MULTI").cmd("SUNSUBSCRIBE").arg(&**channel).cmd("EXEC"),
+            let channel = &**channel;
+            match kind {
+                ChannelKind::Plain if self == Self::Subscribe => pipeline.cmd("SUBSCRIBE").arg(channel),
+                ChannelKind::Plain => pipeline.cmd("UNSUBSCRIBE").arg(channel),
+                ChannelKind::Sharded if self == Self::Subscribe => {
+                    pipeline.cmd("MULTI").cmd("EXEC").cmd("SSUBSCRIBE").arg(channel)
+                }
+                ChannelKind::Sharded => pipeline.cmd("MULTI").cmd("SUNSUBSCRIBE").arg(channel).cmd("EXEC"),
             };
         }
         pipeline
@@ -55,8 +66,8 @@ impl PubSubCommand {
             };
             return answers.iter().map(|answer| is_alive(answer).then_some(()).ok_or_else(mixed_up)).collect();
         }
-        let commands = (answers.len() / channels.len().max(1)).max(1);
-        answers.chunks(commands).zip(channels).map(|(answers, channel)| self.outcome(answers, channel)).collect()
+        let per_channel = (answers.len() / channels.len().max(1)).max(1);
+        answers.chunks(per_channel).zip(channels).map(|(answers, channel)| self.outcome(answers, channel)).collect()
     }
 
     /// The outcome for one channel, from the replies to its commands.
@@ -87,7 +98,11 @@ impl PubSubCommand {
 /// Whether the server has accepted the MULTI before each SUNSUBSCRIBE. Otherwise that command may have run alone, and
 /// the client library stays one reply behind.
 pub(crate) fn has_begun_each_transaction(answer: &Value) -> bool {
-    matches!(answer, Value::Array(answers) if answers.iter().step_by(3).all(|begun| *begun == Value::Okay))
+    /// MULTI, SUNSUBSCRIBE and EXEC.
+    const COMMANDS_PER_CHANNEL: usize = 3;
+
+    let Value::Array(answers) = answer else { return false };
+    answers.iter().step_by(COMMANDS_PER_CHANNEL).all(|to_multi| *to_multi == Value::Okay)
 }
 
 fn refused(error: ServerError) -> Failure {

@@ -48,7 +48,10 @@ pub(crate) async fn with_time_left<T>(
 
 /// Whether the server answers a `PING`, and so all earlier requests on this connection. A refusal is an answer, too.
 pub(crate) async fn answers_ping(mut connection: impl ConnectionLike + Send) -> bool {
-    redis::cmd("PING").exec_async(&mut connection).await.err().is_none_or(|error| server_code(&error).is_some())
+    match redis::cmd("PING").exec_async(&mut connection).await {
+        Ok(()) => true,
+        Err(error) => server_code(&error).is_some(),
+    }
 }
 
 /// Converts the reply to the type that the caller expects.

@@ -4,6 +4,9 @@ use redis::{Cmd, Value};
 
 use crate::error::{Cause, Failure};
 
+pub(crate) const RESP2: u8 = 2;
+pub(crate) const RESP3: u8 = 3;
+
 /// The request. `protocol` must be the connection's version of RESP, or HELLO would change it.
 pub(crate) fn request(protocol: u8) -> Cmd {
     let mut hello = redis::cmd("HELLO");
@@ -19,9 +22,9 @@ pub(crate) fn expect_master(answer: Result<Value, Failure>) -> Result<(), Failur
         answer => answer?,
     };
     let is = |value: &Value, text: &str| matches!(value, Value::BulkString(bytes) if bytes == text.as_bytes());
-    match answer.as_map_iter().map(|mut fields| fields.any(|(name, value)| is(name, "role") && is(value, "replica"))) {
-        Some(false) => Ok(()),
-        Some(true) => Err(Cause::Master("the server is now a replica".to_owned()).into()),
-        None => Err(Cause::Master("the reply to HELLO belongs to another request".to_owned()).into()),
-    }
+    let Some(mut fields) = answer.as_map_iter() else {
+        return Err(Cause::Master("the reply to HELLO belongs to another request".to_owned()).into());
+    };
+    let is_replica = fields.any(|(name, value)| is(name, "role") && is(value, "replica"));
+    if is_replica { Err(Cause::Master("the server is now a replica".to_owned()).into()) } else { Ok(()) }
 }

@@ -68,10 +68,9 @@ fn problem_with(url: &str) -> Option<String> {
         return Some(FRAGMENT.to_owned());
     }
     let query = tail.split('#').next().and_then(|tail| tail.split_once('?')).map_or("", |(_, query)| query);
-    let mut parameters = query.split('&').filter(|pair| !pair.is_empty()).map(|pair| pair.split_once('='));
-    let unknown = parameters.find(|pair| pair.is_none_or(|(name, _)| name != "protocol"))?;
+    let unknown = query.split('&').find(|parameter| !parameter.is_empty() && !parameter.starts_with("protocol="))?;
     // A parameter without `=` may be the rest of a password, so it is not shown.
-    let name = unknown.map_or_else(String::new, |(name, _)| format!(" `{name}`"));
+    let name = unknown.split_once('=').map_or_else(String::new, |(name, _)| format!(" `{name}`"));
     let advice = options_for(tail, &[]).unwrap_or_else(|| "remove it, or correct it to `protocol`".to_owned());
     Some(format!("the URL has an unknown parameter{name}; {advice}"))
 }
@@ -79,7 +78,8 @@ fn problem_with(url: &str) -> Option<String> {
 /// Advises which options replace the parameters of `hasp` in `url`, except those that are `honoured`. If a program
 /// merely removed the parameters, it could use other locks than `hasp` does with this URL.
 fn options_for(url: &str, honoured: &[&str]) -> Option<String> {
-    let names = url.split_once('?')?.1.split('&').filter_map(|pair| Some(pair.split_once('=')?.0.to_ascii_lowercase()));
+    let (_, query) = url.split_once('?')?;
+    let names = query.split('&').filter_map(|pair| pair.split_once('=')).map(|(name, _)| name.to_ascii_lowercase());
     let options = names.filter(|name| !honoured.contains(&&**name)).filter_map(|name| {
         let option = match &*name {
             "prefix" => "the option `with_prefix`",

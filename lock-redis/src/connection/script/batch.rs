@@ -30,14 +30,24 @@ use lock_core::ErrorKind;
 use lock_core::backend::batch::{self, CALLS, Outcome, Running};
 use redis::{Cmd, Pipeline, RedisError, Value};
 
-use super::{Call, Calls, PIPELINE, fitting};
+use super::{Call, Calls, PIPELINE, Shape, fitting};
 use crate::connection::Connection;
 use crate::connection::sharding::Sharding;
 use crate::connection::transport::shared_socket::SharedSocket;
 use crate::error::Failure;
 
-/// The result of one call of a batch; `None` if the call has to be sent alone.
-pub(super) type Answer = Option<Result<Value, Box<Failure>>>;
+/// The signs with which `batch.lua` learns whether an argument is the same for all locks.
+const COMMON: char = '=';
+const DIFFERENT: char = '+';
+
+/// The result of one call of a batch.
+#[derive(Clone)]
+pub(super) enum Answer {
+    Replied(Value),
+    Failed(Box<Failure>),
+    /// The call needs a request of its own.
+    SendAlone,
+}
 
 /// The reply to a whole batch.
 type Reply = Result<Value, Failure>;
@@ -86,8 +96,8 @@ impl Batches {
     pub(super) async fn run(&self, mut calls: &[Call<'_>]) -> Vec<Answer> {
         let socket = match self.sharding.socket_to_one_server().await {
             Ok(Some(socket)) => socket,
-            Ok(None) => return vec![None; calls.len()],
-            Err(failure) => return vec![Some(Err(failure.into())); calls.len()],
+            Ok(None) => return vec![Answer::SendAlone; calls.len()],
+            Err(failure) => return vec![Answer::Failed(failure.into()); calls.len()],
         };
         let mut answers = Vec::with_capacity(calls.len());
         while !calls.is_empty() {
@@ -140,14 +150,16 @@ impl Batches {
     fn divide(&self, reply: Reply, count: usize, answers: &mut Vec<Answer>) {
         let common = match reply {
             Ok(Value::Array(each)) if each.len() == count => {
-                return answers.extend(each.into_iter().map(|answer| (answer != Value::Nil).then_some(Ok(answer))));
+                // Nil stands for an error in the loop.
+                let answer = |value| if value == Value::Nil { Answer::SendAlone } else { Answer::Replied(value) };
+                return answers.extend(each.into_iter().map(answer));
             }
-            Ok(number @ Value::Int(_)) => Some(Ok(number)),
+            Ok(same_for_all @ Value::Int(_)) => Answer::Replied(same_for_all),
             Ok(_) => self.answer_after(
                 RedisError::from((redis::ErrorKind::UnexpectedReturnType, "not an answer for each lock")).into(),
             ),
             // The text was not sent, because the connection has just failed the test for shards.
-            Err(failure) if failure.is_server_code("NOSCRIPT") => None,
+            Err(failure) if failure.is_server_code("NOSCRIPT") => Answer::SendAlone,
             Err(failure) => self.answer_after(failure),
         };
         answers.resize(answers.len() + count, common);
@@ -157,7 +169,7 @@ impl Batches {
     fn answer_after(&self, failure: Failure) -> Answer {
         let kind = failure.kind();
         if !failure.is_refusal() || kind == ErrorKind::Unavailable {
-            return Some(Err(failure.into()));
+            return Answer::Failed(failure.into());
         }
         if kind != ErrorKind::Rejected && !self.are_refused.swap(true, Ordering::Relaxed) {
             // The server's message is not logged, because it may contain a key.
@@ -166,7 +178,7 @@ impl Batches {
                 "a batch was refused; each lock now has its own request"
             );
         }
-        None
+        Answer::SendAlone
     }
 }
 
@@ -182,14 +194,16 @@ fn lacks_script(reply: &Reply) -> bool {
 
 /// Builds the command with the KEYS and ARGV of `batch.lua`. The calls have equal numbers of keys and arguments.
 fn command(name: &str, script: &str, calls: &[Call<'_>]) -> Cmd {
-    let (first, (keys, args)) = (&calls[0], calls[0].shape());
-    let sign = |at: usize| if calls.iter().all(|call| call.args[at] == first.args[at]) { '=' } else { '+' };
+    let first = &calls[0];
+    let Shape { keys, args } = first.shape();
+    let sign = |at: usize| if calls.iter().all(|call| call.args[at] == first.args[at]) { COMMON } else { DIFFERENT };
     let signs: String = (0..args).map(sign).collect();
-    let add_args = |command: &mut Cmd, call: &Call<'_>, wanted: u8| {
-        for (arg, _) in call.args.iter().zip(signs.bytes()).filter(|(_, sign)| *sign == wanted) {
+    let add_args = |command: &mut Cmd, call: &Call<'_>, wanted: char| {
+        for (arg, _) in call.args.iter().zip(signs.chars()).filter(|(_, sign)| *sign == wanted) {
             command.arg(arg);
         }
     };
+    // Five more words, and room for four of them: the name, the numbers of keys and of locks, and the signs.
     let bytes = calls.iter().map(Call::len).sum::<usize>() + script.len() + 32;
     let mut command = Cmd::with_capacity(5 + calls.len() * (keys + args), bytes);
     command.arg(name).arg(script).arg(calls.len() * keys);
@@ -197,9 +211,9 @@ fn command(name: &str, script: &str, calls: &[Call<'_>]) -> Cmd {
         command.arg(call.keys);
     }
     command.arg(calls.len()).arg(&signs);
-    add_args(&mut command, first, b'=');
+    add_args(&mut command, first, COMMON);
     for call in calls {
-        add_args(&mut command, call, b'+');
+        add_args(&mut command, call, DIFFERENT);
     }
     command
 }

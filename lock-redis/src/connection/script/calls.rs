@@ -1,18 +1,20 @@
-use super::Call;
+use super::{Call, Shape};
 
 /// Copies of calls, stored in one string. An allocation for each key and argument would be half of the client's work
 /// for a renewal.
 pub(crate) struct Calls {
     text: String,
-    /// The length of each key and argument.
+    /// The length of each *word*, which is a key or an argument.
     lengths: Vec<usize>,
-    shapes: Vec<(usize, usize)>,
+    shapes: Vec<Shape>,
 }
 
 /// Reserves room for a small batch, because other tasks would have to wait during a reallocation.
 impl Default for Calls {
     fn default() -> Self {
-        Self::with_capacity(16)
+        const SMALL_BATCH: usize = 16;
+
+        Self::with_capacity(SMALL_BATCH)
     }
 }
 
@@ -47,6 +49,6 @@ impl Calls {
         *words = self.lengths.iter().copied().map(word).collect();
         let mut rest = &words[..];
         let mut next = |count| rest.split_off(..count).expect("each word has been pushed");
-        self.shapes.iter().map(|&(keys, args)| Call { keys: next(keys), args: next(args) }).collect()
+        self.shapes.iter().map(|&Shape { keys, args }| Call { keys: next(keys), args: next(args) }).collect()
     }
 }

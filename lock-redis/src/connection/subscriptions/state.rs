@@ -62,6 +62,10 @@ impl State {
 
     /// The requests to send now: one for each node that is not in `busy`.
     pub(super) fn batches(&mut self, busy: &HashSet<PubSubNode>, node_of: impl Fn(&str) -> PubSubNode) -> Vec<Batch> {
+        // What `retain` does with a channel in `changed`.
+        const HANDLED: bool = false;
+        const STILL_CHANGED: bool = true;
+
         while self.deferred.first().is_some_and(|(at, _)| at.remaining().is_zero()) {
             let (_, name) = self.deferred.pop_first().expect("the set is not empty");
             self.changed.insert(name);
@@ -69,37 +73,37 @@ impl State {
         let (channels, deferred, requests) = (&mut self.channels, &mut self.deferred, &mut self.requests);
         let mut batches = HashMap::<PubSubNode, Batch>::new();
         self.changed.retain(|name| {
-            let Some(channel) = channels.get_mut(name) else { return false };
+            let Some(channel) = channels.get_mut(name) else { return HANDLED };
             if let Some(until) = channel.kept_until() {
                 deferred.insert((until, Arc::clone(name)));
-                return false;
+                return HANDLED;
             }
             let (command, node) = match (&channel.subscribed, channel.waiters, channel.nodes.last()) {
                 // The reply to the request marks the channel as changed again, if necessary.
-                (Subscribed::Requested(_), ..) | (Subscribed::On(_), 1.., _) => return false,
+                (Subscribed::Requested(_), ..) | (Subscribed::On(_), 1.., _) => return HANDLED,
                 (Subscribed::No, 1.., _) => (PubSubCommand::Subscribe, node_of(name)),
                 (_, 0, Some(node)) => (PubSubCommand::Unsubscribe, node.clone()),
                 (_, 0, None) => {
                     channels.remove(name);
-                    return false;
+                    return HANDLED;
                 }
             };
             if busy.contains(&node) {
-                return true;
+                return STILL_CHANGED;
             }
             let batch = batches.entry(node.clone()).or_insert_with(|| {
                 *requests += 1;
                 Batch { number: *requests, node, command, channels: Vec::new() }
             });
             if batch.command != command || batch.channels.len() == BATCH {
-                return true;
+                return STILL_CHANGED;
             }
             if batch.node != PubSubNode::Unknown && !channel.nodes.contains(&batch.node) {
                 channel.nodes.push(batch.node.clone());
             }
             channel.subscribed = Subscribed::Requested(batch.number);
             batch.channels.push(Arc::clone(name));
-            false
+            HANDLED
         });
         batches.into_values().collect()
     }

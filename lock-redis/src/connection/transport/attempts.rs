@@ -31,7 +31,7 @@ pub(crate) struct Attempts {
 
 struct Attempt {
     /// How often the connect timeout was halved for this attempt.
-    level: u32,
+    halvings: u32,
     /// When the attempt times out. The task may exist for longer if its runtime has stopped.
     until: Moment,
     progress: Progress,
@@ -98,9 +98,9 @@ impl Attempts {
         if let Some(newest) = running.last().filter(|newest| now < newest.progress.since.saturating_add(head_start)) {
             return (newest.progress.clone(), false);
         }
-        let is_free = |level: &u32| running.iter().all(|attempt| attempt.level != *level);
-        let level = (0..u32::MAX).find(is_free).expect("few attempts run at once");
-        let limit = (self.connect_timeout / 2_u32.saturating_pow(level)).max(self.request_timeout);
+        let is_free = |halvings: &u32| running.iter().all(|attempt| attempt.halvings != *halvings);
+        let halvings = (0..u32::MAX).find(is_free).expect("few attempts run at once");
+        let limit = (self.connect_timeout / 2_u32.saturating_pow(halvings)).max(self.request_timeout);
         let (failed, failure) = watch::channel(None);
         let (connecting, all) = (connect(limit), Arc::downgrade(&self.running));
         let mut task = JoinSet::new();
@@ -116,7 +116,7 @@ impl Attempts {
             }
         });
         let progress = Progress { since: now, failure };
-        running.push(Attempt { level, until: now.saturating_add(limit), progress: progress.clone(), _task: task });
+        running.push(Attempt { halvings, until: now.saturating_add(limit), progress: progress.clone(), _task: task });
         (progress, true)
     }
 

@@ -19,6 +19,9 @@ const FIRST_PAUSE: Duration = Duration::from_millis(100);
 
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 
+/// The pause while no credentials have been refused. Only new credentials end it.
+const NOTHING_TO_REPEAT: Duration = Duration::MAX;
+
 /// A socket that has logged in, and authenticates again whenever the program gives new credentials.
 pub(crate) struct AuthenticatedSocket {
     pub(crate) connection: MultiplexedConnection,
@@ -89,8 +92,7 @@ async fn keep_authenticated(
     source: Arc<Source>,
     mut latest: watch::Receiver<Latest>,
 ) {
-    // No credentials have been refused yet.
-    let mut pause = Duration::MAX;
+    let mut pause = NOTHING_TO_REPEAT;
     let mut subscribe_after = FIRST_PAUSE;
     loop {
         match timeout(pause, latest.changed()).await {
@@ -106,7 +108,7 @@ async fn keep_authenticated(
         }
         let Some(Ok(credentials)) = latest.borrow_and_update().clone() else { continue };
         if authenticate(&mut connection, credentials.username(), credentials.password()).await {
-            pause = Duration::MAX;
+            pause = NOTHING_TO_REPEAT;
         }
     }
 }
@@ -119,7 +121,7 @@ async fn follow_secrets(
     secrets: Secrets,
     mut login: Login,
 ) {
-    let mut pause = Duration::MAX;
+    let mut pause = NOTHING_TO_REPEAT;
     loop {
         match timeout(pause, secrets.changed(&login)).await {
             Ok(new) => (login, pause) = (new, FIRST_PAUSE),
@@ -132,7 +134,7 @@ async fn follow_secrets(
             None => true,
         };
         if is_done {
-            pause = Duration::MAX;
+            pause = NOTHING_TO_REPEAT;
         }
     }
 }

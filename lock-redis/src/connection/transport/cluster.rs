@@ -41,7 +41,7 @@ use crate::connection::transport::multiplexed::Multiplexed;
 use crate::connection::transport::reconnector::Server;
 use crate::error::{Cause, Failure, server_code};
 use crate::wire::address::{Address, client_at};
-use crate::wire::pubsub_command::PubSubCommand;
+use crate::wire::pubsub_command::{ChannelKind, PubSubCommand};
 use crate::wire::request::{Request, typed};
 use crate::wire::slot::slot;
 
@@ -178,18 +178,18 @@ impl Cluster {
         self.catch_up().await?;
         let until = Moment::now().saturating_add(self.options.request_limit);
         let mut address = self.master_of(slot).await?;
-        let mut asking = false;
+        let mut is_after_ask = false;
         for _ in 0..MAX_NODES_PER_REQUEST {
             let (node, sent_at) = (self.node(&address)?, Moment::now());
-            let answer = if asking {
+            let answer = if is_after_ask {
                 node.ask(command, until.remaining()).await
             } else {
                 node.requests.send(Request::One(command), until.remaining()).await
             };
             match answer {
                 Err(Failure { cause: Cause::Redis(error), .. }) if error.redirect_node().is_some() => {
-                    asking = server_code(&error) == Some("ASK");
-                    if !asking {
+                    is_after_ask = server_code(&error) == Some("ASK");
+                    if !is_after_ask {
                         self.suspect(&address);
                     }
                     let redirected = address.redirected(&error).map(|address| self.options.reachable(address));
@@ -283,7 +283,8 @@ impl Cluster {
             return Ok(None);
         }
         let node = self.node(address)?;
-        let answer = node.pushes.send_pubsub(command, channels, self.is_sharded(), self.options.request_limit).await;
+        let kind = if self.is_sharded() { ChannelKind::Sharded } else { ChannelKind::Plain };
+        let answer = node.pushes.send_pubsub(command, channels, kind, self.options.request_limit).await;
         let suggests_failover = match &answer {
             Ok(Some(answered)) => {
                 answered.outcomes.iter().flat_map(|outcome| outcome.as_ref().err()).any(Failure::suggests_failover)

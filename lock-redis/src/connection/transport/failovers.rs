@@ -9,8 +9,17 @@ use tokio::sync::watch;
 
 use crate::error::Failure;
 
-/// Ranges of slots, each with the moment of its last failover, oldest first.
-type Log = Vec<(RangeInclusive<u16>, Moment)>;
+/// What a failover affects if there is only one master.
+pub(crate) const ALL_SLOTS: RangeInclusive<u16> = 0..=u16::MAX;
+
+/// The last failover of a range of slots.
+pub(crate) struct Failover {
+    slots: RangeInclusive<u16>,
+    at: Moment,
+}
+
+/// The oldest failover is first.
+type Log = Vec<Failover>;
 
 /// The failovers that one connection has followed. Clones share them.
 #[derive(Clone, Default)]
@@ -20,15 +29,16 @@ impl Failovers {
     /// Notes a failover of these slots. No new request may go to their old master any more.
     pub(crate) fn note(&self, slots: RangeInclusive<u16>) {
         self.0.send_modify(|log| {
-            log.retain(|(earlier, _)| !slots.contains(earlier.start()) || !slots.contains(earlier.end()));
-            log.push((slots, Moment::now()));
+            log.retain(|earlier| !slots.contains(earlier.slots.start()) || !slots.contains(earlier.slots.end()));
+            log.push(Failover { slots, at: Moment::now() });
         });
     }
 
     /// The last failover of `slot`, if it came after `sent_at`.
     pub(crate) fn since(&self, sent_at: Moment, slot: u16) -> Option<Moment> {
         let log = self.0.borrow();
-        log.iter().rev().take_while(|(_, at)| sent_at < *at).find(|(slots, _)| slots.contains(&slot)).map(|(_, at)| *at)
+        let mut later = log.iter().rev().take_while(|failover| sent_at < failover.at);
+        later.find(|failover| failover.slots.contains(&slot)).map(|failover| failover.at)
     }
 
     #[cfg(feature = "deadpool")]

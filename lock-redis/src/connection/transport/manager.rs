@@ -17,7 +17,7 @@ use crate::connection::subscriptions::{PubSubReply, Subscriptions};
 use crate::connection::transport::marker::Marked;
 use crate::error::{Cause, Failure};
 use crate::wire::address;
-use crate::wire::pubsub_command::PubSubCommand;
+use crate::wire::pubsub_command::{ChannelKind, PubSubCommand};
 use crate::wire::request::{Request, answers_ping, with_timeout};
 
 /// A multiplexed connection that belongs to the program.
@@ -85,7 +85,7 @@ impl Managed {
         limit: Duration,
     ) -> Result<Option<PubSubReply>, Failure> {
         let liveness = Arc::clone(&self.liveness.lock().unwrap_or_else(PoisonError::into_inner));
-        let answer = self.send(Request::Many(&command.request(channels, false)), limit).await?;
+        let answer = self.send(Request::Many(&command.request(channels, ChannelKind::Plain)), limit).await?;
         Ok(Some(PubSubReply { liveness, outcomes: command.outcomes(answer, channels) }))
     }
 }
@@ -114,24 +114,26 @@ async fn forward_pushes(
     subscriptions: Arc<Subscriptions>,
     liveness: CurrentLiveness,
 ) {
-    let receiver = PushReceiver(subscriptions);
+    let receiver = PushReceiver { subscriptions };
     while let Some(push) = pushes.recv().await {
         if push.kind == PushKind::Disconnection {
             let lost = std::mem::take(&mut *liveness.lock().unwrap_or_else(PoisonError::into_inner));
             lost.end();
-            receiver.0.lost(&lost);
+            receiver.subscriptions.lost(&lost);
         } else {
-            receiver.0.pushed(push);
+            receiver.subscriptions.pushed(push);
         }
     }
 }
 
 /// Owned by the task that receives the pushes. It is dropped with the task, also when the runtime ends, and then
 /// reports that no more pushes arrive.
-struct PushReceiver(Arc<Subscriptions>);
+struct PushReceiver {
+    subscriptions: Arc<Subscriptions>,
+}
 
 impl Drop for PushReceiver {
     fn drop(&mut self) {
-        self.0.pushes_ended();
+        self.subscriptions.pushes_ended();
     }
 }

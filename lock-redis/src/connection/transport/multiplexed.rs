@@ -32,13 +32,16 @@ use crate::connection::transport::reconnector::{Reconnector, Server};
 use crate::connection::transport::refusals::Refusals;
 use crate::connection::transport::shared_socket::SharedSocket;
 use crate::error::{Cause, Failure, blames_server};
-use crate::wire::pubsub_command::{PubSubCommand, has_begun_each_transaction};
+use crate::wire::pubsub_command::{ChannelKind, PubSubCommand, has_begun_each_transaction};
 use crate::wire::request::{Request, from_replica, is_refused, with_time_left, with_timeout};
 use crate::wire::role;
 
 /// How old a connection to a replica, or to another wrong server, must be before we reconnect. The address may lead to
 /// the right server by now. If it does not, this age prevents a reconnect for each request.
 pub(crate) const RECONNECT_AFTER: Duration = Duration::from_secs(1);
+
+/// Renewals need fewer dedicated sockets than grants, because one socket renews many locks at once.
+const GRANT_SOCKETS_PER_RENEWAL_SOCKET: usize = 4;
 
 /// The connection for all requests to one address.
 ///
@@ -61,7 +64,7 @@ impl Multiplexed {
             attempts: Attempts::new(options),
             refusals: Refusals::default(),
             grants: Arc::new(Semaphore::new(permits)),
-            renewals: Arc::new(Semaphore::new(permits.div_ceil(4))),
+            renewals: Arc::new(Semaphore::new(permits.div_ceil(GRANT_SOCKETS_PER_RENEWAL_SOCKET))),
         }
     }
 
@@ -106,7 +109,7 @@ impl Multiplexed {
         &self,
         command: PubSubCommand,
         channels: &[Arc<str>],
-        is_sharded: bool,
+        kind: ChannelKind,
         limit: Duration,
     ) -> Result<Option<PubSubReply>, Failure> {
         let (socket, left) = match (command, self.current_socket().alive()) {
@@ -115,10 +118,10 @@ impl Multiplexed {
             (PubSubCommand::Subscribe, _) => self.current(limit).await?,
             (PubSubCommand::Unsubscribe | PubSubCommand::Ping, None) => return Ok(None),
         };
-        let request = command.request(channels, is_sharded);
+        let request = command.request(channels, kind);
         let (mut connection, _in_flight) = socket.authenticated.for_request();
         let answer = with_time_left(self.limit(), left, limit, Request::Many(&request).on(&mut connection));
-        let may_lack_reply = is_sharded && command == PubSubCommand::Unsubscribe;
+        let may_lack_reply = kind == ChannelKind::Sharded && command == PubSubCommand::Unsubscribe;
         let mut order =
             ReplyOrder { current_socket: self.current_socket(), socket: &socket, is_in_doubt: may_lack_reply };
         let answer = self.observe(&socket, answer).await?;
@@ -140,7 +143,10 @@ impl Multiplexed {
     async fn prove(&self, socket: &Arc<SharedSocket>, limit: Duration) -> Result<PubSubReply, Failure> {
         let (mut connection, _in_flight) = socket.authenticated.for_request();
         let answer = self
-            .observe(socket, with_timeout(self.limit(), limit, Request::One(&role::request(3)).on(&mut connection)))
+            .observe(
+                socket,
+                with_timeout(self.limit(), limit, Request::One(&role::request(role::RESP3)).on(&mut connection)),
+            )
             .await;
         let outcome = role::expect_master(answer);
         if let Err(Failure { cause: Cause::Master(message), .. }) = &outcome {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use lock_core::backend::RequestLimit;
 use redis::Value;
 
-use crate::connection::transport::permit::WaiterPermit;
+use crate::connection::transport::permit::{Needs, WaiterPermit};
 use crate::error::Failure;
 use crate::wire::request::Request;
 
@@ -25,7 +25,7 @@ impl NamedPool {
         match *self {}
     }
 
-    pub(crate) fn waiter_permit(&self, _is_pinned: bool) -> Ready<WaiterPermit> {
+    pub(crate) fn waiter_permit(&self, _needs: Needs) -> Ready<WaiterPermit> {
         match *self {}
     }
 

@@ -22,7 +22,7 @@ use self::sharing::{Sharing, Tested};
 use crate::connection::options::ConnectionOptions;
 use crate::connection::transport::attempts::Attempts;
 use crate::connection::transport::multiplexed::RECONNECT_AFTER;
-use crate::connection::transport::permit::WaiterPermit;
+use crate::connection::transport::permit::{Needs, WaiterPermit};
 use crate::connection::transport::refusals::Refusals;
 use crate::error::{Cause, Failure, blames_server, server_code};
 use crate::wire::address;
@@ -95,8 +95,8 @@ impl NamedPool {
 
     /// Waits until a waiter may try once. This wait has no timeout, so that many waiters queue here instead of timing
     /// out at the pool.
-    pub(crate) async fn waiter_permit(&self, is_dedicated: bool) -> WaiterPermit {
-        if self.has_pipelines && !is_dedicated {
+    pub(crate) async fn waiter_permit(&self, needs: Needs) -> WaiterPermit {
+        if self.has_pipelines && needs == Needs::AnyConnection {
             return WaiterPermit { _places: Some(acquire(&self.waiters, 1).await), turn: None };
         }
         let places = acquire(&self.waiters, CALLS as u32).await;
@@ -130,7 +130,10 @@ impl NamedPool {
     pub(crate) async fn send(&self, request: Request<'_>, limit: Duration) -> Result<Value, Failure> {
         match request {
             Request::One(command) if self.has_pipelines => self.send_with_others(command, limit).await,
-            Request::One(_) | Request::Many(_) => self.send_within(request, None, limit, limit).await,
+            Request::One(_) | Request::Many(_) => {
+                let no_sharing = None;
+                self.send_within(request, no_sharing, limit, limit).await
+            }
         }
     }
 
@@ -238,8 +241,13 @@ impl Pooled {
     /// Returns the connection to the pool if every request has been answered, and closes it otherwise.
     pub(crate) fn end(self, answered: bool) {
         if !answered {
-            drop(Connection::take(self.connection));
+            self.close();
         }
+    }
+
+    /// Closes the connection instead of returning it to the pool.
+    pub(crate) fn close(self) {
+        drop(Connection::take(self.connection));
     }
 }
 

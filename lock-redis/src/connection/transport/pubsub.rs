@@ -139,7 +139,10 @@ async fn open(
         connected.map_err(|error| Failure::from(error).before_sending().with_login(&login))
     };
     let connected = match &options.credentials {
-        Some(source) => source.connect(&client, limit, connect).await?.0,
+        Some(source) => {
+            let (connected, _newer_credentials) = source.connect(&client, limit, connect).await?;
+            connected
+        }
         None => connect(&with_login(&client, &login)?).await?,
     };
     let (sink, messages) = connected.split();
@@ -158,7 +161,7 @@ impl AsRef<Arc<Liveness>> for PubSubSocket {
 impl PubSubSocket {
     async fn expect_master(&self) -> Result<(), Failure> {
         let (mut connection, _in_flight) = self.for_role.for_request();
-        role::expect_master(role::request(2).query_async(&mut connection).await.map_err(Failure::from))
+        role::expect_master(role::request(role::RESP2).query_async(&mut connection).await.map_err(Failure::from))
     }
 
     /// Sends one command for each channel, all at once. The server refuses a command with several channels as a whole.

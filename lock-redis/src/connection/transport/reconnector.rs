@@ -16,6 +16,7 @@ use crate::connection::liveness::Liveness;
 use crate::connection::options::ConnectionOptions;
 use crate::connection::transport::authenticated_socket::AuthenticatedSocket;
 use crate::connection::transport::current_socket::CurrentSocket;
+use crate::connection::transport::failovers::ALL_SLOTS;
 use crate::connection::transport::sentinel::Sentinels;
 use crate::connection::transport::sentinel::last_master::LastMaster;
 use crate::connection::transport::shared_socket::SharedSocket;
@@ -58,9 +59,16 @@ pub(crate) struct Reconnector {
     pub(crate) options: ConnectionOptions,
     pub(crate) current_socket: CurrentSocket<SharedSocket>,
     pub(crate) limit: RequestLimit,
-    /// The master that the sentinels name, and when this client learned of it.
-    master: Mutex<Option<(Arc<str>, Moment)>>,
+    master: Mutex<Option<NamedMaster>>,
     last_master: Mutex<Option<LastMaster>>,
+}
+
+/// The master that the sentinels name.
+#[derive(Clone)]
+pub(crate) struct NamedMaster {
+    pub(crate) name: Arc<str>,
+    /// When this client learned of it.
+    pub(crate) since: Moment,
 }
 
 impl Reconnector {
@@ -80,7 +88,7 @@ impl Reconnector {
         }
     }
 
-    pub(crate) fn master(&self) -> Option<(Arc<str>, Moment)> {
+    pub(crate) fn master(&self) -> Option<NamedMaster> {
         self.lock_master().clone()
     }
 
@@ -88,29 +96,29 @@ impl Reconnector {
     pub(crate) fn follow(&self, named: &Arc<str>, asked_at: Moment) -> bool {
         let mut master = self.lock_master();
         match &*master {
-            Some((ours, _)) if ours == named => return true,
-            Some((_, since)) if asked_at < *since => return false,
+            Some(ours) if ours.name == *named => return true,
+            Some(ours) if asked_at < ours.since => return false,
             _ => {}
         }
-        if let Some((old, _)) = master.replace((Arc::clone(named), Moment::now()))
+        if let Some(old) = master.replace(NamedMaster { name: Arc::clone(named), since: Moment::now() })
             && let Server::Under(sentinels) = &self.server
         {
             // A former master must get no request, even if it answers before the new one does.
             if let Some(socket) = self.current_socket.alive() {
                 self.current_socket.discard(&socket);
             }
-            sentinels.failovers.note(0..=u16::MAX);
-            tracing::info!(old = &*old, new = &**named, "the sentinels name another master");
+            sentinels.failovers.note(ALL_SLOTS);
+            tracing::info!(old = &*old.name, new = &**named, "the sentinels name another master");
         }
         true
     }
 
     /// Whether the sentinels have replaced the server of `socket`.
     pub(crate) fn is_replaced(&self, socket: &SharedSocket) -> bool {
-        matches!(self.server, Server::Under(_)) && self.master().is_some_and(|(ours, _)| ours != socket.server)
+        matches!(self.server, Server::Under(_)) && self.master().is_some_and(|ours| ours.name != socket.server)
     }
 
-    fn lock_master(&self) -> MutexGuard<'_, Option<(Arc<str>, Moment)>> {
+    fn lock_master(&self) -> MutexGuard<'_, Option<NamedMaster>> {
         self.master.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -134,7 +142,7 @@ impl Reconnector {
             }
             // Locked until the socket is stored, so that `follow` cannot miss it.
             let master = reconnector.lock_master();
-            if master.as_ref().is_some_and(|(ours, _)| *ours != socket.server) {
+            if master.as_ref().is_some_and(|ours| ours.name != socket.server) {
                 return Err(no_longer_named(&socket.server));
             }
             reconnector.current_socket.put(socket, &old);
@@ -194,7 +202,7 @@ impl Reconnector {
     /// master does not show that it still is one.
     async fn open_last_master(&self, old: &Weak<SharedSocket>, limit: Duration) -> Option<SharedSocket> {
         let last = self.last_master.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
-        if self.master()?.0 != address::name(last.client.get_connection_info().addr()) {
+        if self.master()?.name != address::name(last.client.get_connection_info().addr()) {
             return None;
         }
         // The master may accept no new connection.

@@ -32,6 +32,14 @@ pub(crate) struct Sentinels {
 }
 
 /// The answer of one sentinel.
+enum Answer {
+    Vote(Vote),
+    /// The sentinel knows no master of this name.
+    UnknownName,
+    Failed(Failure),
+}
+
+/// The master that one sentinel names.
 struct Vote {
     master: Address,
     sentinel: MultiplexedConnection,
@@ -63,13 +71,13 @@ impl Sentinels {
         let mut answers: FuturesUnordered<_> =
             self.sentinels.iter().map(|sentinel| ask(sentinel, &self.name, options, &login, limit)).collect();
         let mut votes = Vec::<Vote>::new();
-        let mut unknown = false;
+        let mut is_name_unknown = false;
         let mut failed = Vec::new();
         let (vote_timeout, mut decide_at) = (options.request_limit / 2, None::<Moment>);
         let usual_end = Moment::now().saturating_add(vote_timeout);
         loop {
             match timeout(decide_at.map_or(Duration::MAX, Moment::remaining), answers.next()).await {
-                Ok(Some(Ok(Some(vote)))) => {
+                Ok(Some(Answer::Vote(vote))) => {
                     // A late first answer means that logins are slow, so the wait for a majority starts only now.
                     let now = Moment::now();
                     let end = if now < usual_end { usual_end } else { now.saturating_add(vote_timeout) };
@@ -80,9 +88,10 @@ impl Sentinels {
                     }
                     votes.push(vote);
                 }
-                Ok(Some(Ok(None))) => unknown = true,
-                Ok(Some(Err(failure))) => failed.push(failure),
+                Ok(Some(Answer::UnknownName)) => is_name_unknown = true,
+                Ok(Some(Answer::Failed(failure))) => failed.push(failure),
                 Ok(None) if votes.is_empty() => break,
+                // All sentinels have answered, or it is time to decide, and there is no majority.
                 Ok(None) | Err(_) => match self.confirm(&mut votes).await {
                     Ok(master) => return self.client(&options.reachable(master)),
                     Err(reason) if answers.is_empty() => return Err(self.no_majority(reason, &failed)),
@@ -91,7 +100,7 @@ impl Sentinels {
             }
         }
         Err(match Failure::combined(failed) {
-            Some(failure) if !unknown => failure,
+            Some(failure) if !is_name_unknown => failure,
             _ => Cause::Master(format!("the sentinels know no master named `{}`: {}", self.name, self.names())).into(),
         })
     }
@@ -136,24 +145,20 @@ impl Sentinels {
 }
 
 /// A sentinel has its own users, so only the certificates of `login` apply.
-async fn ask(
-    sentinel: &Client,
-    master: &str,
-    options: &ConnectionOptions,
-    login: &Login,
-    limit: Duration,
-) -> Result<Option<Vote>, Failure> {
+async fn ask(sentinel: &Client, master: &str, options: &ConnectionOptions, login: &Login, limit: Duration) -> Answer {
     let asking = async {
         let (config, mut tasks) = (AsyncConnectionConfig::new().set_response_timeout(Some(limit)), JoinSet::new());
         let mut connection =
             SocketOpener::new(sentinel, options, login)?.connect_within(limit, config, &mut tasks).await?;
-        let answer = master_address(&mut connection, master).await?;
-        Ok(answer.map(|master| Vote { master, sentinel: connection, _tasks: tasks }))
+        Ok(match master_address(&mut connection, master).await? {
+            Some(master) => Answer::Vote(Vote { master, sentinel: connection, _tasks: tasks }),
+            None => Answer::UnknownName,
+        })
     };
-    asking.await.map_err(|error: RedisError| {
+    asking.await.unwrap_or_else(|error: RedisError| {
         let may_be_tls = error.is_io_error() || error.kind() == redis::ErrorKind::InvalidClientConfig;
         let failure = Failure::from(error).before_sending().at(&name(sentinel));
-        if may_be_tls { failure.with_login(login) } else { failure }
+        Answer::Failed(if may_be_tls { failure.with_login(login) } else { failure })
     })
 }
 

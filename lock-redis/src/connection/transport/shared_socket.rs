@@ -114,7 +114,7 @@ impl SharedSocket {
         let (limit, since) = (limit.clone(), Instant::now());
         *probe = JoinSet::new();
         probe.spawn(async move {
-            let answer = role::request(3).query_async(&mut connection).await;
+            let answer = role::request(role::RESP3).query_async(&mut connection).await;
             if role::expect_master(answer.map_err(Failure::from)).is_ok() {
                 limit.note_delay(waited.saturating_add(since.elapsed()));
                 health.send_replace(Health::Recovered);

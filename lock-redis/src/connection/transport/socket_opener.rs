@@ -118,7 +118,9 @@ async fn start(
         first_error.refusal().filter(|_| error.is_io_error() || is_truncated(&error)).unwrap_or(error)
     })?;
     let requests = Arc::downgrade(requests);
-    tasks.spawn(yielding(io, move || requests.strong_count() > 2));
+    // The socket itself has one reference, and each request in flight has another.
+    let in_flight = move || requests.strong_count().saturating_sub(1);
+    tasks.spawn(yielding(io, move || in_flight() > 1));
     Ok(connection)
 }
 

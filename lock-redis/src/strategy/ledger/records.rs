@@ -30,8 +30,9 @@ struct Entries {
     held: HashMap<ClaimId, Entry>,
     /// At this number of grants, those that have ended without a release are removed.
     prune_at: usize,
-    /// The releases of long holds and of short ones, oldest first.
-    released: [VecDeque<Entry>; 2],
+    /// The releases of locks that were held for at least [`SHORT_HOLD`], and of the others. The oldest is first.
+    released_after_long: VecDeque<Entry>,
+    released_after_short: VecDeque<Entry>,
 }
 
 #[derive(Clone)]
@@ -91,7 +92,8 @@ impl Records {
         let free_at = sent_at.saturating_add(delay);
         let entry = Entry { ends_at: entry.ends_at.max(free_at), free_at: Some(free_at), sent_at, ..entry };
         self.notify_if_late(&entry);
-        let released = &mut entries.released[usize::from(free_at < grant.sent_at.saturating_add(SHORT_HOLD))];
+        let is_short = free_at < grant.sent_at.saturating_add(SHORT_HOLD);
+        let released = if is_short { &mut entries.released_after_short } else { &mut entries.released_after_long };
         while released.len() >= RELEASES || released.front().is_some_and(|oldest| oldest.ends_at < sent_at) {
             released.pop_front();
         }
@@ -121,7 +123,7 @@ impl Records {
     /// Leaves out claims that hold their lock again. Without a fencing token, the old release would end the new grant.
     pub(super) fn releases_in_doubt(&self) -> Vec<Entry> {
         let entries = self.entries();
-        let newest_first = entries.released.iter().flat_map(|released| released.iter().rev());
+        let newest_first = entries.released_after_long.iter().rev().chain(entries.released_after_short.iter().rev());
         let in_doubt = newest_first.filter(|entry| self.in_doubt_since(entry).is_some());
         in_doubt.filter(|entry| !entries.held.contains_key(&entry.grant.claim.id)).cloned().collect()
     }
@@ -147,8 +149,9 @@ impl Records {
 
     /// Records that releases were repeated. They stay in the list, because the next master may lack them again.
     pub(super) fn repeated(&self, claims: &HashSet<ClaimId>, sent_at: Moment) {
-        let mut entries = self.entries();
-        for entry in entries.released.iter_mut().flatten().filter(|entry| claims.contains(&entry.grant.claim.id)) {
+        let Entries { released_after_long, released_after_short, .. } = &mut *self.entries();
+        let released = released_after_long.iter_mut().chain(released_after_short);
+        for entry in released.filter(|entry| claims.contains(&entry.grant.claim.id)) {
             entry.sent_at = sent_at;
         }
     }

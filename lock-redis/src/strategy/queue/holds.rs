@@ -78,10 +78,10 @@ pub(crate) async fn inspect(connection: &Connection, entries: &Entries, key: &Lo
     let [fence, alive, holds] = [keys::FENCE, keys::ALIVE, keys::HOLDS].map(|name| keys::sibling(name, &lock));
     let call = Call { keys: &[&lock, &fence, &alive, &holds], args: &[] };
     let found = Script::new(include_str!("inspect.lua")).run(connection, &call).await;
-    let (value, remaining, token, waiters, holders): (_, _, Option<u64>, _, u64) =
+    let (value, pttl, token, waiters, holders): (_, _, Option<u64>, _, u64) =
         found.map_err(|failure| entries.explain(&failure, "inspect", key))?;
     let token = token.filter(|_| entries.has_fence());
-    let mut inspection = Found { value, remaining: Some(remaining), token }.inspection(Some(waiters));
+    let mut inspection = Found { value, pttl: Some(pttl), token }.inspection(Some(waiters));
     if is_group(&inspection) {
         inspection.holders = Some(holders);
     }

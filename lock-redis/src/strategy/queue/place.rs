@@ -23,6 +23,7 @@ impl Place {
         if self.is_unfinished {
             return Duration::ZERO;
         }
+        // Up to a tenth earlier, so that waiters which began together do not keep asking together.
         let heartbeat = heartbeat.mul_f64(1.0 - jitter / 10.0);
         // One millisecond more, because the lock still exists during its last millisecond.
         let ended = self.remaining.map(|left| left + Duration::from_millis(1) + STAGGER.saturating_mul(self.ahead));

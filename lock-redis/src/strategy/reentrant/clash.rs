@@ -19,6 +19,7 @@ use redis::{Cmd, RedisResult, Value};
 
 use super::NAME;
 use crate::error::{Failure, UNKNOWN_HASH};
+use crate::strategy::keys::ID_DIGITS;
 use crate::wire::request::typed;
 
 /// The fields of claims begin with this.
@@ -33,6 +34,12 @@ pub(super) const NO_TTL: i64 = -1;
 /// How many bytes of a field and of its value the rules read.
 const EXAMINED: usize = 256;
 
+/// How many fields the first page asks for.
+const PAGE_SIZE: usize = 32;
+
+/// The cursor with which a scan starts. The server returns it again with the last page.
+const START: &str = "0";
+
 /// How a hash is read.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Read {
@@ -44,7 +51,7 @@ pub(super) enum Read {
 impl Read {
     pub(super) fn command(self, key: &LockKey) -> Cmd {
         match self {
-            Self::FirstPage => redis::cmd("HSCAN").arg(key.as_str()).arg(0).arg("COUNT").arg(32).to_owned(),
+            Self::FirstPage => redis::cmd("HSCAN").arg(key.as_str()).arg(START).arg("COUNT").arg(PAGE_SIZE).to_owned(),
             Self::Whole => redis::cmd("HGETALL").arg(key.as_str()).to_owned(),
         }
     }
@@ -53,7 +60,7 @@ impl Read {
         let reply = reply.map_err(Failure::from);
         match self {
             Self::FirstPage => {
-                typed(reply).map(|(cursor, fields): (String, _)| Page { fields, is_whole: cursor == "0" })
+                typed(reply).map(|(cursor, fields): (String, _)| Page { fields, is_whole: cursor == START })
             }
             Self::Whole => typed(reply).map(|fields| Page { fields, is_whole: true }),
         }
@@ -83,7 +90,7 @@ impl Page {
         let may_be_of_lock = |(field, value): &(Vec<u8>, Vec<u8>)| {
             let [field, value] = [field, value].map(|all| String::from_utf8_lossy(&all[..all.len().min(EXAMINED)]));
             (is_count(&value) && may_be_owner(&field))
-                || field.strip_prefix(CLAIM).is_some_and(|id| id.len() == 32 && is_hex(id))
+                || field.strip_prefix(CLAIM).is_some_and(|id| id.len() == ID_DIGITS && is_hex(id))
                 || (field == "mode" && (value == "read" || value == "write"))
                 || has_owner_id(&value)
         };
@@ -93,7 +100,10 @@ impl Page {
 
 /// Whether the text contains `<uuid>:<number>`.
 pub(super) fn has_owner_id(text: &str) -> bool {
-    before_numbers(text).any(|id| id.matches('-').count() >= 4 && id.rsplit('-').take(4).all(is_hex))
+    const HYPHENS: usize = 4;
+
+    let ends_with_uuid = |id: &str| id.matches('-').count() >= HYPHENS && id.rsplit('-').take(HYPHENS).all(is_hex);
+    before_numbers(text).any(ends_with_uuid)
 }
 
 /// Whether the acquire script has refused an unknown hash.

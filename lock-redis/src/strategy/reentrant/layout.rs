@@ -41,14 +41,14 @@ impl Names {
 
 /// The field of the owner, in Redisson's format: the uuid of a client, and the number of a thread.
 pub(crate) fn owner(claim: &Claim) -> String {
-    let mut hex = String::with_capacity(32);
+    let mut hex = String::with_capacity(keys::ID_DIGITS);
     keys::push_hex(&mut hex, claim.owner.bits());
     keys::joined(&[&hex[..8], "-", &hex[8..12], "-", &hex[12..16], "-", &hex[16..20], "-", &hex[20..], ":1"])
 }
 
 /// The field of the claim.
 pub(crate) fn id(claim: &Claim) -> String {
-    let mut id = String::with_capacity(CLAIM.len() + 32);
+    let mut id = String::with_capacity(CLAIM.len() + keys::ID_DIGITS);
     id.push_str(CLAIM);
     keys::push_hex(&mut id, claim.id.bits());
     id
@@ -76,16 +76,16 @@ impl Reader {
         let explain = |failure: Failure| explain_key(&failure.at(&connection.server()), "inspect", key);
         let names = Names::new(key, "inspect")?;
         let mut read = self.first_read();
-        let (page, remaining, token, waiters) = loop {
+        let (page, pttl, token, waiters) = loop {
             let mut pipeline = redis::pipe();
             pipeline.add_command(read.command(key)).cmd("PTTL").arg(key.as_str());
             pipeline.cmd("GET").arg(&names.fence).cmd("PUBSUB").arg(channel.count()).arg(&names.channel);
-            let (page, remaining, token, waiters): Found =
+            let (page, pttl, token, waiters): Found =
                 connection.transport().pipeline(pipeline.ignore_errors()).await.map_err(explain)?;
-            let remaining = remaining.ok();
+            let pttl = pttl.ok();
             match read.page(page) {
-                Ok(page) if page.is_data(remaining) => return Err(clash::error("inspect", key)),
-                Ok(page) if page.is_whole || page.is_unknown(remaining) => break (page, remaining, token, waiters),
+                Ok(page) if page.is_data(pttl) => return Err(clash::error("inspect", key)),
+                Ok(page) if page.is_whole || page.is_unknown(pttl) => break (page, pttl, token, waiters),
                 Err(failure) if !self.gives_up_scan(read, &failure) => return Err(explain(failure)),
                 _ => read = Read::Whole,
             }
@@ -93,13 +93,13 @@ impl Reader {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let fields = page.fields.iter().map(|(field, value)| (text(field), text(value)));
         let mut inspection = inspection(fields, token.ok().flatten().map(FencingToken::new));
-        if page.is_unknown(remaining) {
+        if page.is_unknown(pttl) {
             (inspection.holder, inspection.fencing_token) = (None, None);
             inspection.label = Some(clash::UNKNOWN.to_owned());
         }
         // Waiters that poll cannot be counted.
         inspection.waiters = waiters.ok().filter(|_| channel.pushes()).map(|(_, waiters)| waiters);
-        inspection.remaining = remaining.filter(|_| inspection.held).and_then(answer::remaining);
+        inspection.remaining = pttl.filter(|_| inspection.held).and_then(answer::remaining);
         Ok(inspection)
     }
 
@@ -122,9 +122,10 @@ impl Reader {
             }
             let replies: Vec<RedisResult<Value>> = connection.transport().pipeline(pipeline.ignore_errors()).await?;
             let mut locks = Vec::new();
-            for (name, replies) in names.iter().zip(replies.chunks_exact(2)) {
-                let pttl = if let Ok(Value::Int(pttl)) = replies[1] { Some(pttl) } else { None };
-                match read.page(replies[0].clone()) {
+            let (pairs, _) = replies.as_chunks();
+            for (name, [page, pttl]) in names.iter().zip(pairs) {
+                let pttl = if let Ok(Value::Int(pttl)) = *pttl { Some(pttl) } else { None };
+                match read.page(page.clone()) {
                     Ok(page) if page.is_data(pttl) => {}
                     Err(failure) if self.gives_up_scan(read, &failure) => continue 'read,
                     _ => locks.push(name.clone()),

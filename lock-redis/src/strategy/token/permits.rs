@@ -9,6 +9,7 @@ use lock_core::{Lazy, LockKey, Mode, Release, Result};
 use super::Token;
 use super::options::TokenOptions;
 use crate::connection::{Channel, Connection};
+use crate::strategy::fence::ANY_GRANT;
 use crate::strategy::queue::{Queue, holds, options::FairOptions};
 
 /// The backend for the permits. It is created on first use, because it needs permissions that a user of exclusive locks
@@ -25,19 +26,21 @@ pub(super) fn backend(connection: &Connection, options: &TokenOptions, channel: 
             if has_batches {
                 connection.enable_batches_lazily(&options.prefix, &mut queue.batched_scripts());
             }
-            Ok(Permits(queue))
+            Ok(Permits { queue })
         }
     })
 }
 
 /// The queue as a backend, which [`Lazy`] needs.
 #[derive(Debug)]
-struct Permits(Queue);
+struct Permits {
+    queue: Queue,
+}
 
 #[async_trait]
 impl Backend for Permits {
     fn name(&self) -> &str {
-        self.0.entries.strategy
+        self.queue.entries.strategy
     }
 
     fn guarantees(&self) -> Guarantees {
@@ -49,35 +52,35 @@ impl Backend for Permits {
     }
 
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
-        self.0.try_acquire(claim).await
+        self.queue.try_acquire(claim).await
     }
 
     async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
-        self.0.acquire(claim, stop).await
+        self.queue.acquire(claim, stop).await
     }
 
     async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
-        self.0.renew(batch).await
+        self.queue.renew(batch).await
     }
 
     async fn release(&self, grant: &Grant) -> Result<Release> {
-        self.0.release(&grant.claim, grant.fencing_token, "release").await
+        self.queue.release(&grant.claim, grant.fencing_token, "release").await
     }
 
     async fn abandon(&self, claim: &Claim) -> Result<Undone> {
-        self.0.release(claim, None, "abandon").await.map(|_| Undone::MayStillLand)
+        self.queue.release(claim, ANY_GRANT, "abandon").await.map(|_| Undone::MayStillLand)
     }
 
     async fn inspect(&self, key: &LockKey) -> Result<Inspection> {
-        holds::inspect(&self.0.connection, &self.0.entries, key).await
+        holds::inspect(&self.queue.connection, &self.queue.entries, key).await
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<LockKey>> {
-        self.0.entries.list(&self.0.connection, prefix).await
+        self.queue.entries.list(&self.queue.connection, prefix).await
     }
 
     async fn force_release(&self, key: &LockKey) -> Result<Release> {
-        self.0.force(key, None).await
+        self.queue.force(key, None).await
     }
 
     async fn close(&self) -> Result<()> {

@@ -62,7 +62,8 @@ impl Cluster {
         let masters = self.known_masters();
         let mut answers: FuturesUnordered<_> =
             masters.iter().map(|master| self.watch.probes.are_confirmed_by(self, master, limit)).collect();
-        for _ in 0..=masters.len() / 2 {
+        let majority = masters.len() / 2 + 1;
+        for _ in 0..majority {
             if !matches!(answers.next().await, Some(Ok(true))) {
                 return false;
             }

@@ -25,15 +25,21 @@ pub(super) fn master_in(masters: &[Slots], slot: u16) -> Option<&Address> {
 
 /// The slot of the key or the channel in one of our commands; `None` for a command without a key.
 pub(super) fn slot_of(command: &Cmd) -> Option<u16> {
+    // The positions in `NAME key …` and in `EVAL script count key …`.
+    const NAME: usize = 0;
+    const KEY: usize = 1;
+    const SCRIPT_KEY_COUNT: usize = 2;
+    const SCRIPT_FIRST_KEY: usize = 3;
+
     let argument = |at| match command.args_iter().nth(at) {
         Some(Arg::Simple(argument)) => std::str::from_utf8(argument).ok(),
         _ => None,
     };
-    let key = match argument(0)? {
-        "EVAL" | "EVALSHA" if argument(2)? == "0" => return None,
-        "EVAL" | "EVALSHA" => argument(3)?,
+    let key = match argument(NAME)? {
+        "EVAL" | "EVALSHA" if argument(SCRIPT_KEY_COUNT)? == "0" => return None,
+        "EVAL" | "EVALSHA" => argument(SCRIPT_FIRST_KEY)?,
         "INFO" | "SCRIPT" | "SCAN" | "PUBSUB" | "CLUSTER" | "ROLE" => return None,
-        _ => argument(1)?,
+        _ => argument(KEY)?,
     };
     Some(slot(key))
 }
@@ -48,8 +54,11 @@ pub(super) fn slots(range: &Value, answered_by: &Address) -> Option<Slots> {
 
 /// The replicas in all ranges of CLUSTER SLOTS.
 pub(super) fn replicas_in(ranges: &[Value], answered_by: &Address) -> HashSet<Address> {
-    let replicas = ranges.iter().filter_map(|range| range.as_sequence()?.get(3..)).flatten();
-    replicas.filter_map(|replica| node(replica, answered_by)).collect()
+    let replicas = ranges.iter().filter_map(|range| {
+        let [_first, _last, _master, replicas @ ..] = range.as_sequence()? else { return None };
+        Some(replicas)
+    });
+    replicas.flatten().filter_map(|replica| node(replica, answered_by)).collect()
 }
 
 fn node(node: &Value, answered_by: &Address) -> Option<Address> {

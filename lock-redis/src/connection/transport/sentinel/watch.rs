@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout};
 use super::{Sentinels, master_address, name};
 use crate::connection::client::with_settings;
 use crate::connection::transport::authenticated_socket::AuthenticatedSocket;
-use crate::connection::transport::reconnector::Reconnector;
+use crate::connection::transport::reconnector::{NamedMaster, Reconnector};
 use crate::connection::transport::socket_opener::SocketOpener;
 use crate::error::Failure;
 use crate::wire::address::Address;
@@ -32,14 +32,14 @@ const AFTER_REFUSAL: Duration = Duration::from_secs(3);
 pub(crate) async fn run(reconnector: &Reconnector, sentinels: &Sentinels) {
     let answers = Mutex::new(vec![None; sentinels.sentinels.len()]);
     let watch = Watch { reconnector, sentinels, answers, switched: Arc::default(), in_doubt: Notify::new() };
-    let each = sentinels.sentinels.iter().enumerate().map(|(number, sentinel)| watch.keep_asking(number, sentinel));
+    let each = sentinels.sentinels.iter().enumerate().map(|(index, sentinel)| watch.keep_asking(index, sentinel));
     join(join_all(each), watch.resolve_doubts()).await;
 }
 
 struct Watch<'a> {
     reconnector: &'a Reconnector,
     sentinels: &'a Sentinels,
-    /// The last answer of each sentinel.
+    /// The last answer of each sentinel, by its index in the list of sentinels.
     answers: Mutex<Vec<Option<Answer>>>,
     /// A sentinel has announced a failover.
     switched: Arc<Notify>,
@@ -56,11 +56,11 @@ struct Answer {
 }
 
 impl Watch<'_> {
-    async fn keep_asking(&self, number: usize, given: &Client) {
+    async fn keep_asking(&self, index: usize, given: &Client) {
         // Only with RESP3 can one connection both subscribe and ask.
         let mut sentinel = Client::open(with_settings(given.get_connection_info())).unwrap_or_else(|_| given.clone());
         loop {
-            if let Err(error) = self.ask_on_one_connection(number, &sentinel).await {
+            if let Err(error) = self.ask_on_one_connection(index, &sentinel).await {
                 let failure = Failure::from(error).at(&name(given));
                 tracing::trace!(error = failure.problem(), "a sentinel cannot be asked");
                 match failure.kind() {
@@ -76,7 +76,7 @@ impl Watch<'_> {
 
     /// Keeps asking one sentinel. Returns when its answer has decided a failover, so that the caller reconnects. Behind
     /// a load balancer, the connection could otherwise stay with an outdated sentinel that decides again and again.
-    async fn ask_on_one_connection(&self, number: usize, sentinel: &Client) -> RedisResult<()> {
+    async fn ask_on_one_connection(&self, index: usize, sentinel: &Client) -> RedisResult<()> {
         let (options, mut tasks) = (&self.reconnector.options, JoinSet::new());
         let limit = options.login_timeout();
         let mut config = AsyncConnectionConfig::new().set_response_timeout(Some(limit));
@@ -101,7 +101,7 @@ impl Watch<'_> {
             let (switched, asked_at) = (self.switched.notified(), Moment::now());
             if let Some(master) = master_address(&mut connection, &self.sentinels.name).await?
                 && let master = options.reachable(master)
-                && self.count(number, &master.to_string().into(), asked_at)
+                && self.count(index, &master.to_string().into(), asked_at)
                 && let Ok(master) = self.sentinels.client(&master)
                 && self.follow(&master, asked_at).await
             {
@@ -112,12 +112,12 @@ impl Watch<'_> {
     }
 
     /// Counts the answer of one sentinel. Returns whether it has completed a majority for another master.
-    fn count(&self, number: usize, master: &Arc<str>, asked_at: Moment) -> bool {
-        let Some((ours, since)) = self.reconnector.master() else { return false };
+    fn count(&self, index: usize, master: &Arc<str>, asked_at: Moment) -> bool {
+        let Some(NamedMaster { name: ours, since }) = self.reconnector.master() else { return false };
         let mut answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
-        let agreed_before = answers[number].as_ref().and_then(|answer| answer.agreed_at);
+        let agreed_before = answers[index].as_ref().and_then(|answer| answer.agreed_at);
         let agreed_at = if *master == ours { Some(Moment::now()) } else { agreed_before };
-        answers[number] = Some(Answer { master: Arc::clone(master), asked_at, agreed_at });
+        answers[index] = Some(Answer { master: Arc::clone(master), asked_at, agreed_at });
         if *master == ours {
             return false;
         }
@@ -126,7 +126,7 @@ impl Watch<'_> {
             return true;
         }
         // A sentinel that has never named our master is ignored, because it may have missed the last failover.
-        if agreed_at >= Some(since) {
+        if agreed_at.is_some_and(|agreed_at| agreed_at >= since) {
             self.in_doubt.notify_one();
         }
         false
@@ -143,8 +143,8 @@ impl Watch<'_> {
             Ok::<_, Failure>(redis::cmd("ROLE").query_async(&mut socket.connection).await?)
         };
         if let Ok(Ok(Role::Replica { primary_ip, primary_port, .. })) = backend::timeout(limit, role).await
-            && let Some((ours, _)) = self.reconnector.master()
-            && options.reachable(Address { host: primary_ip, port: primary_port }).to_string() == *ours
+            && let Some(ours) = self.reconnector.master()
+            && options.reachable(Address { host: primary_ip, port: primary_port }).to_string() == *ours.name
         {
             return false;
         }
