@@ -31,19 +31,22 @@ use lock_core::{Effect, Error, ErrorKind, Moment, Release, Result};
 use lock_redis::Ttl;
 
 use crate::ask::{self, SharedRound, Tally};
-use crate::batch::Batch;
+use crate::batch::{Batch, Item};
 use crate::entry::Entry;
 use crate::error::{explain, too_late};
 use crate::held_tokens::{HeldToken, HeldTokens};
 use crate::merge::{RefusalLog, Refusals};
-use crate::node::{Ballot, GrantId, VoteRenewal};
+use crate::node::{Ballot, GrantId};
 use crate::nodes::Nodes;
 use crate::restoration::Restoration;
-use crate::round::{Round, RoundKind, Verdict};
+use crate::round::{NO_DEADLINE, Round, RoundKind, Verdict};
 use crate::settings::Settings;
 use crate::votes::End;
 use crate::won_round::{WonLease, WonRound};
 use crate::{fencing, listeners};
+
+/// How many requests in a row a waiter needs to take a free lock. lock-core uses it to let waiters have a turn.
+const REQUESTS_TO_ACQUIRE: u8 = 1;
 
 /// Acquires, renews and releases locks on a majority of the nodes.
 #[derive(Debug)]
@@ -60,6 +63,14 @@ pub(crate) enum Outcome {
     Refused(Refusals),
 }
 
+/// The grant that a release ends.
+#[derive(Clone)]
+struct ReleasedGrant {
+    id: GrantId,
+    /// The round that won it, whose votes may still be on their way.
+    round: SharedRound,
+}
+
 impl Algorithm {
     pub(crate) fn new(nodes: Nodes, settings: Settings) -> Self {
         Self { nodes, settings, tokens: HeldTokens::default() }
@@ -68,9 +79,9 @@ impl Algorithm {
     /// Runs one round to acquire the lock.
     pub(crate) async fn acquire(&self, claim: &Claim, ttl: &Ttl, entry: &Arc<Entry>) -> Result<Outcome> {
         let Self { nodes, settings, tokens } = self;
-        let kept =
+        let kept_token =
             if settings.fenced { fencing::token_to_keep(nodes, settings, tokens, claim, entry).await } else { None };
-        let number = nodes.next_round();
+        let round_number = nodes.next_round();
 
         // Step 1: read the clock.
         let sent_at = Moment::now();
@@ -80,10 +91,18 @@ impl Algorithm {
         let round = SharedRound::new(round);
 
         // Step 2: ask all nodes at the same time.
-        let (refusals, ballot) = (Arc::new(RefusalLog::default()), Arc::new(Ballot::new(entry, number, ttl)));
+        let (refusals, ballot) = (Arc::new(RefusalLog::default()), Arc::new(Ballot::new(entry, round_number, ttl)));
         let mut calls = nodes.calls(|nodes, at| {
             let (ballot, refusals) = (Arc::clone(&ballot), Arc::clone(&refusals));
-            async move { Ok(nodes[at].acquire(&ballot).await?.map_err(|refusal| refusals.add(at, refusal)).ok()) }
+            async move {
+                match nodes[at].acquire(&ballot).await? {
+                    Ok(reading) => Ok(Some(reading)),
+                    Err(refusal) => {
+                        refusals.add(at, refusal);
+                        Ok(None)
+                    }
+                }
+            }
         });
 
         // Step 3: count the votes, until the missing ones cannot change the verdict.
@@ -92,15 +111,17 @@ impl Algorithm {
         let outcome = match tally.verdict {
             Verdict::Won => {
                 // Step 4: `Locks` counts the holder's deadline from `sent_at`, and subtracts the drift.
-                let won = WonRound::new(number, round.clone());
+                let won = WonRound::new(round_number, round.clone());
                 let grant = Grant::new(claim.clone(), sent_at, ttl.given).with_state(Arc::<WonRound>::clone(&won));
                 let grant = if settings.fenced {
                     // If the earlier lease has ended meanwhile, another claim may have held the lock.
-                    let kept =
-                        kept.filter(|kept| tokens.get(claim, Moment::now()).is_some_and(|held| held.token == *kept));
-                    fencing::mint_token(nodes, settings, &ballot, valid_until, &tally.yes, kept)
+                    let is_still_held =
+                        |token: &_| tokens.get(claim, Moment::now()).is_some_and(|held| held.token == *token);
+                    let kept_token = kept_token.filter(is_still_held);
+                    let held = |token| HeldToken { token, round: round_number, valid_until };
+                    fencing::mint_token(nodes, settings, &ballot, valid_until, &tally.yes, kept_token)
                         .await
-                        .inspect(|&token| tokens.add(claim, HeldToken { token, round: number, valid_until }, sent_at))
+                        .inspect(|&token| tokens.add(claim, held(token), sent_at))
                         .inspect_err(|_| round.lock().revoke())
                         .map(|token| grant.with_fencing_token(token))
                 } else {
@@ -119,7 +140,7 @@ impl Algorithm {
         };
 
         // Step 5: undo the votes of a lost round, including those that arrive late.
-        nodes.settle(round, calls, entry, number, move || {
+        nodes.settle(round, calls, entry, round_number, move || {
             if let Some(restoration) = restoration {
                 restoration.after_acquisition();
             }
@@ -131,19 +152,22 @@ impl Algorithm {
     pub(crate) async fn renew(&self, renewals: &[Renew<'_>]) -> Vec<Result<Renewal>> {
         let Self { nodes, settings, tokens } = self;
         let mut batch = Batch::default();
-        let items: Vec<_> = renewals.iter().map(|renew| batch.add(settings, renew)).collect();
+        let added: Vec<_> = renewals.iter().map(|renew| batch.add(settings, renew)).collect();
         let (batch, sent_at) = (Arc::new(batch), Moment::now());
-        let round = |VoteRenewal { ttl, .. }: &VoteRenewal| {
+        let round = |item: &Item| {
+            let ttl = &item.request.ttl;
             let timeout_at = sent_at.saturating_add(nodes.timeout_for(&settings.options, ttl.given));
             Round::new(RoundKind::Held, nodes.len(), timeout_at, Some(valid_until(ttl, sent_at)))
         };
         let mut sent = batch.send(nodes);
-        let tallies = ask::ask_batch(batch.requests.iter().map(round).collect(), &mut sent.calls).await;
-        let answers = items.into_iter().zip(renewals).map(|(item, renew)| {
-            let item = item?;
-            let answer = self.renewed(&batch, item, &tallies[item], sent_at);
+        let tallies = ask::ask_batch(batch.items.iter().map(round).collect(), &mut sent.calls).await;
+        let mut decided = batch.items.iter().zip(&tallies);
+        let answers = renewals.iter().zip(added).map(|(renew, added)| {
+            added?;
+            let (item, tally) = decided.next().expect("each valid renewal is an item");
+            let answer = self.renewed(item, tally, sent_at);
             if settings.fenced && answer.is_ok() {
-                tokens.renewed(renew, valid_until(&batch.requests[item].ttl, sent_at));
+                tokens.renewed(renew, valid_until(&item.request.ttl, sent_at));
             }
             answer.map_err(|error| error.with_key(&renew.grant.claim.key))
         });
@@ -153,8 +177,8 @@ impl Algorithm {
     }
 
     /// The result of one renewal. The lock is lost only if the nodes say so; silent nodes may still hold it.
-    fn renewed(&self, batch: &Batch, item: usize, tally: &Tally<()>, sent_at: Moment) -> Result<Renewal> {
-        let (ttl, name) = (batch.requests[item].ttl.given, self.settings.name());
+    fn renewed(&self, item: &Item, tally: &Tally<()>, sent_at: Moment) -> Result<Renewal> {
+        let (ttl, name) = (item.request.ttl.given, self.settings.name());
         match tally.verdict {
             Verdict::Won => Ok(Renewal::new(sent_at, ttl)),
             Verdict::TooLate => Err(too_late(ttl, name, "renew")),
@@ -162,7 +186,7 @@ impl Algorithm {
                 Err(explain(tally, &self.nodes, self.nodes.timeout_for(&self.settings.options, ttl), name, "renew"))
             }
             Verdict::Refused => {
-                batch.mark_lost(item);
+                item.mark_lost();
                 let message = "a majority of the nodes no longer holds the lock for this claim: it expired or was \
                                removed; stop the work that it guards";
                 Err(Error::new(ErrorKind::Lost, Effect::None, name, "renew", message))
@@ -174,13 +198,15 @@ impl Algorithm {
     pub(crate) async fn release(&self, grant: &Grant) -> Result<Release> {
         let won = WonRound::of(grant);
         let is_lost = won.as_ref().is_some_and(|won| won.votes().is_lost());
-        let won = won.map(|won| {
+        let released = won.map(|won| {
             won.votes().end(End::Released);
             won.round.lock().mark_released();
-            (won.round.clone(), GrantId { round: won.number, token: grant.fencing_token })
+            ReleasedGrant { id: GrantId { round: won.number, token: grant.fencing_token }, round: won.round.clone() }
         });
-        let (tally, node_timeout) = self.release_all(&grant.claim, grant.ttl, "release", won, |woken| woken).await?;
-        grant.report_waiters(listeners::estimate_waiters(tally.yes.iter().copied()), 1);
+        let yes_if_deleted = |woken| woken;
+        let (tally, node_timeout) =
+            self.release_all(&grant.claim, grant.ttl, "release", released, yes_if_deleted).await?;
+        grant.report_waiters(listeners::estimate_waiters(tally.yes.iter().copied()), REQUESTS_TO_ACQUIRE);
         match tally.verdict {
             Verdict::Won if !is_lost => Ok(Release::Released),
             Verdict::Won | Verdict::Refused => Ok(Release::NotHeld),
@@ -195,7 +221,8 @@ impl Algorithm {
     pub(crate) async fn abandon(&self, claim: &Claim) -> Result<Undone> {
         // A node's reply counts as a yes whether the key existed or not, because it does not exist now. A majority of
         // such nodes is enough: the votes that may remain on a minority are not a lock.
-        let (tally, node_timeout) = self.release_all(claim, claim.lease.ttl(), "abandon", None, |_| Some(0)).await?;
+        let (always_yes, no_grant) = (|_woken| Some(0), None);
+        let (tally, node_timeout) = self.release_all(claim, claim.lease.ttl(), "abandon", no_grant, always_yes).await?;
         match tally.verdict {
             // An acquiring request that the network has delayed may still arrive.
             Verdict::Won => Ok(Undone::MayStillLand),
@@ -206,13 +233,13 @@ impl Algorithm {
     }
 
     /// Deletes the claim's key on every node. If the key existed, the node reports how many waiters it has woken, and
-    /// `vote` turns that into its vote. `won` is the round that won the lock and its grant, if they are known.
+    /// `vote` turns that into its vote. Returns the tally and the node timeout.
     async fn release_all(
         &self,
         claim: &Claim,
         ttl: Duration,
         operation: &'static str,
-        won: Option<(SharedRound, GrantId)>,
+        grant: Option<ReleasedGrant>,
         vote: fn(Option<u64>) -> Option<u64>,
     ) -> Result<(Tally<u64>, Duration)> {
         let entry = self.settings.entry(claim, operation)?;
@@ -221,19 +248,21 @@ impl Algorithm {
         }
         let node_timeout = self.nodes.timeout_for(&self.settings.options, ttl);
         let calls = self.nodes.calls(|nodes, at| {
-            let (entry, (won, grant)) = (Arc::clone(&entry), won.clone().unzip());
+            let (entry, grant) = (Arc::clone(&entry), grant.clone());
             async move {
-                let mut released = nodes[at].release(&entry, grant, operation).await;
+                let id = grant.as_ref().map(|grant| grant.id);
+                let mut released = nodes[at].release(&entry, id, operation).await;
+                let has_deleted = matches!(released, Ok(Some(_)));
                 // The release may have overtaken a vote that was still on its way.
-                if let Some(won) = won
-                    && won.lock().release_ended(at, matches!(released, Ok(Some(_))))
+                if let Some(grant) = grant
+                    && grant.round.lock().release_ended(at, has_deleted)
                 {
-                    released = Box::pin(nodes[at].release(&entry, grant, operation)).await;
+                    released = Box::pin(nodes[at].release(&entry, id, operation)).await;
                 }
                 released.map(vote)
             }
         });
-        Ok((self.nodes.ask(node_timeout, None, calls).await, node_timeout))
+        Ok((self.nodes.ask(node_timeout, NO_DEADLINE, calls).await, node_timeout))
     }
 }
 

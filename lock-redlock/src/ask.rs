@@ -1,5 +1,7 @@
 //! Collects the replies of the nodes to one round until the round has a verdict. The calls that have not ended by then
 //! stay with the caller, which runs them to their end in the background.
+//!
+//! A call that asks for a vote returns `Some` for a yes, with whatever else the node has said, and `None` for a no.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -11,7 +13,7 @@ use lock_core::{Error, Moment, Result};
 
 use crate::round::{Reply, Round, Verdict};
 
-/// The calls to the nodes of one round that have not ended.
+/// The calls to the nodes of one round that have not ended. Each returns the index of its node, and the reply.
 pub(crate) type Calls<T> = FuturesUnordered<BoxFuture<'static, (usize, Result<T>)>>;
 
 /// A round that its grant shares with the calls that are still running.
@@ -41,27 +43,48 @@ pub(crate) struct Tally<T> {
     pub(crate) silent: Vec<usize>,
 }
 
+/// The replies to a round that has no verdict yet.
+struct Replies<T> {
+    yes: Vec<T>,
+    no: usize,
+    failures: Vec<(usize, Error)>,
+}
+
+impl<T> Replies<T> {
+    const fn new() -> Self {
+        Self { yes: Vec::new(), no: 0, failures: Vec::new() }
+    }
+
+    fn add(&mut self, node: usize, reply: Result<Option<T>>) {
+        match reply {
+            Ok(Some(said)) => self.yes.push(said),
+            Ok(None) => self.no += 1,
+            Err(error) => self.failures.push((node, error)),
+        }
+    }
+
+    fn tally(self, round: &Round) -> Tally<T> {
+        let (verdict, silent) = round.outcome().expect("all nodes have replied, or the round has timed out");
+        Tally { verdict, yes: self.yes, no: self.no, failures: self.failures, silent }
+    }
+}
+
 /// Waits until the round has a verdict, which is at the latest when it times out.
 pub(crate) async fn ask<T>(round: &SharedRound, calls: &mut Calls<Option<T>>) -> Tally<T> {
-    let (mut yes, mut no, mut failures) = (Vec::new(), 0, Vec::new());
+    let mut replies = Replies::new();
     let timeout_at = round.lock().timeout_at();
     let receiving = async {
         while round.lock().verdict().is_none()
             && let Some((node, reply)) = calls.next().await
         {
             round.lock().answered(node, vote(&reply), Moment::now());
-            match reply {
-                Ok(Some(said)) => yes.push(said),
-                Ok(None) => no += 1,
-                Err(error) => failures.push((node, error)),
-            }
+            replies.add(node, reply);
         }
     };
     if timeout(timeout_at.remaining(), receiving).await.is_err() {
         round.lock().time_passed(Moment::now().max(timeout_at));
     }
-    let (verdict, silent) = round.lock().outcome().expect("all nodes have replied, or the round has timed out");
-    Tally { verdict, yes, no, failures, silent }
+    replies.tally(&round.lock())
 }
 
 /// Receives the late replies of a round, and releases the votes that must be undone.
@@ -88,7 +111,7 @@ pub(crate) type BatchReplies = Vec<Result<Option<()>>>;
 
 /// Waits for the verdict of each of several rounds. Each node gets one batch with an item for each round.
 pub(crate) async fn ask_batch(mut rounds: Vec<Round>, calls: &mut Calls<BatchReplies>) -> Vec<Tally<()>> {
-    let mut tallies: Vec<_> = rounds.iter().map(|_| (Vec::new(), 0, Vec::new())).collect();
+    let mut received: Vec<_> = rounds.iter().map(|_| Replies::new()).collect();
     while let Some((first, timeout_at)) = first_timeout(&rounds) {
         let receiving = async {
             while rounds[first].verdict().is_none()
@@ -96,13 +119,9 @@ pub(crate) async fn ask_batch(mut rounds: Vec<Round>, calls: &mut Calls<BatchRep
             {
                 let now = Moment::now();
                 let replies = replies.unwrap_or_else(|error| vec![Err(error); rounds.len()]);
-                for ((round, (yes, no, failures)), reply) in rounds.iter_mut().zip(&mut tallies).zip(replies) {
+                for ((round, received), reply) in rounds.iter_mut().zip(&mut received).zip(replies) {
                     round.answered(node, vote(&reply), now);
-                    match reply {
-                        Ok(Some(())) => yes.push(()),
-                        Ok(None) => *no += 1,
-                        Err(error) => failures.push((node, error)),
-                    }
+                    received.add(node, reply);
                 }
             }
         };
@@ -111,11 +130,7 @@ pub(crate) async fn ask_batch(mut rounds: Vec<Round>, calls: &mut Calls<BatchRep
             rounds.iter_mut().for_each(|round| round.time_passed(now));
         }
     }
-    let tally = |(round, (yes, no, failures)): (Round, _)| {
-        let (verdict, silent) = round.outcome().expect("the loop ends when every round has a verdict");
-        Tally { verdict, yes, no, failures, silent }
-    };
-    rounds.into_iter().zip(tallies).map(tally).collect()
+    received.into_iter().zip(&rounds).map(|(received, round)| received.tally(round)).collect()
 }
 
 /// Among the rounds without a verdict, the one that times out first, and when it does.
@@ -124,7 +139,7 @@ fn first_timeout(rounds: &[Round]) -> Option<(usize, Moment)> {
     open.map(|(at, round)| (at, round.timeout_at())).min_by_key(|&(_, timeout_at)| timeout_at)
 }
 
-/// Collects the nodes' replies, each with its node's number, until all nodes have replied, the replies
+/// Collects the nodes' replies, each with its node's index, until all nodes have replied, the replies
 /// `suffice`, or `timeout_at` has passed.
 pub(crate) async fn gather<T>(
     timeout_at: Moment,
@@ -141,6 +156,11 @@ pub(crate) async fn gather<T>(
     };
     let _all_or_late = timeout(timeout_at.remaining(), receiving).await;
     replies
+}
+
+/// Makes [`gather`] wait for every node.
+pub(crate) fn none_suffice<T>(_replies: &[(usize, Result<T>)]) -> bool {
+    false
 }
 
 /// Runs calls to their end and ignores their results: only their effect on the nodes matters.

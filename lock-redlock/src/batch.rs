@@ -18,12 +18,20 @@ use crate::settings::Settings;
 use crate::votes::End;
 use crate::won_round::{WonLease, WonRound};
 
-/// The renewals of a batch that are sent. Both lists have the same order.
+/// Stands for the round that has won a grant, if that is unknown. The votes of all rounds then count.
+const BEFORE_ALL_ROUNDS: u64 = 0;
+
+/// The renewals of a batch that are sent.
 #[derive(Default)]
 pub(crate) struct Batch {
-    pub(crate) requests: Vec<VoteRenewal>,
+    pub(crate) items: Vec<Item>,
+}
+
+/// The renewal of one lock.
+pub(crate) struct Item {
+    pub(crate) request: VoteRenewal,
     /// `None` for a grant that this crate has not made.
-    won: Vec<Option<Arc<WonRound>>>,
+    won: Option<Arc<WonRound>>,
 }
 
 /// A batch that is on its way to the nodes.
@@ -34,13 +42,14 @@ pub(crate) struct SentBatch {
 
 /// A node on which the vote for an item of the batch is missing, or does not count.
 struct MissingVote {
+    /// The index of the item in its batch.
     item: usize,
     node: usize,
 }
 
 impl Batch {
-    /// Adds a renewal, and returns its index.
-    pub(crate) fn add(&mut self, settings: &Settings, renew: &Renew<'_>) -> Result<usize> {
+    /// Adds an item for the renewal, unless that is invalid.
+    pub(crate) fn add(&mut self, settings: &Settings, renew: &Renew<'_>) -> Result<()> {
         let Renew { grant, ttl, last, .. } = *renew;
         let ttl = settings.ttl(ttl, "renew", &grant.claim.key)?;
         let entry = settings.entry(&grant.claim, "renew")?;
@@ -48,10 +57,10 @@ impl Batch {
         if last && let Some(won) = &won {
             won.votes().end(End::LastRenewal);
         }
-        let grant = GrantId { round: won.as_ref().map_or(0, |won| won.number), token: grant.fencing_token };
-        self.requests.push(VoteRenewal { entry, grant, ttl, last });
-        self.won.push(won);
-        Ok(self.requests.len() - 1)
+        let round = won.as_ref().map_or(BEFORE_ALL_ROUNDS, |won| won.number);
+        let grant = GrantId { round, token: grant.fencing_token };
+        self.items.push(Item { request: VoteRenewal { entry, grant, ttl, last }, won });
+        Ok(())
     }
 
     pub(crate) fn send(self: &Arc<Self>, nodes: &Nodes) -> SentBatch {
@@ -74,22 +83,15 @@ impl Batch {
 
     /// Sends the batch to the node with the index `at`. A vote that does not count is a refusal.
     async fn send_to(&self, node: &Node, at: usize, report: &UnboundedSender<MissingVote>) -> BatchReplies {
-        let replies = node.renew(&self.requests).await.into_iter().zip(&self.won).enumerate();
-        let votes = replies.map(|(item, (reply, won))| {
-            let vote = reply?.filter(|&round| won.as_ref().is_none_or(|won| won.votes().counts(at, round)));
-            if vote.is_none() {
-                let _nobody_restores = report.send(MissingVote { item, node: at });
+        let replies = self.items.iter().zip(node.renew(&self.items).await);
+        let votes = replies.enumerate().map(|(index, (item, reply))| {
+            let has_vote = reply?.is_some_and(|round| item.counts(at, round));
+            if !has_vote {
+                let _nobody_restores = report.send(MissingVote { item: index, node: at });
             }
-            Ok(vote.map(drop))
+            Ok(has_vote.then_some(()))
         });
         votes.collect()
-    }
-
-    /// Records that the lock of an item is lost, so that none of its votes counts again.
-    pub(crate) fn mark_lost(&self, item: usize) {
-        if let Some(won) = &self.won[item] {
-            won.votes().end(End::Lost);
-        }
     }
 
     /// Finishes the batch in the background. Only the items that a majority has renewed get their votes restored.
@@ -104,17 +106,31 @@ impl Batch {
         if sent.calls.is_empty() && sent.missing.is_empty() {
             return;
         }
-        let restoration = |(item, tally): (usize, &Tally<()>)| {
-            let lease = self.lease(item, sent_at).filter(|_| tally.verdict == Verdict::Won)?;
+        let restoration = |(item, tally): (&Item, &Tally<()>)| {
+            let lease = item.lease(sent_at).filter(|_| tally.verdict == Verdict::Won)?;
             Some(Restoration::new(nodes, nodes.timeout_for(options, lease.ttl.given), lease))
         };
-        nodes.stragglers.spawn(sent.finish(tallies.iter().enumerate().map(restoration).collect()));
+        nodes.stragglers.spawn(sent.finish(self.items.iter().zip(tallies).map(restoration).collect()));
+    }
+}
+
+impl Item {
+    /// Records that the lock is lost, so that none of its votes counts again.
+    pub(crate) fn mark_lost(&self) {
+        if let Some(won) = &self.won {
+            won.votes().end(End::Lost);
+        }
     }
 
-    fn lease(&self, item: usize, sent_at: Moment) -> Option<WonLease> {
-        let (VoteRenewal { entry, grant, ttl, last }, won) = (&self.requests[item], &self.won[item]);
+    /// Whether the vote of `round` on `node` counts towards a majority.
+    fn counts(&self, node: usize, round: u64) -> bool {
+        self.won.as_ref().is_none_or(|won| won.votes().counts(node, round))
+    }
+
+    fn lease(&self, sent_at: Moment) -> Option<WonLease> {
+        let VoteRenewal { entry, grant, ttl, last } = &self.request;
         Some(WonLease {
-            won: won.clone()?,
+            won: self.won.clone()?,
             entry: Arc::clone(entry),
             token: grant.token,
             ttl: ttl.clone(),
@@ -124,8 +140,15 @@ impl Batch {
     }
 }
 
+impl AsRef<VoteRenewal> for Item {
+    fn as_ref(&self) -> &VoteRenewal {
+        &self.request
+    }
+}
+
 impl SentBatch {
-    /// Runs the remaining calls, and restores each missing vote when its node reports it.
+    /// Runs the remaining calls, and restores each missing vote when its node reports it. `restorations` has a place
+    /// for each item, which is empty if its votes are not restored.
     async fn finish(self, restorations: Arc<[Option<Restoration>]>) {
         let Self { calls, mut missing } = self;
         let missing = stream::poll_fn(|context| missing.poll_recv(context));

@@ -81,14 +81,24 @@ impl Entry {
     }
 }
 
-/// Parses the value of a held lock, which is the claim, the number of the round that took the lock, and the label.
-/// Returns the claim and the label, or `None` if another library wrote the value.
-pub(crate) fn parse(value: &str) -> Option<(&str, Option<&str>)> {
+/// The parts of the value of a held lock.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Parts<'a> {
+    pub(crate) claim: &'a str,
+    /// The number of the round that took the lock, in digits.
+    pub(crate) round: &'a str,
+    pub(crate) label: Option<&'a str>,
+}
+
+/// Parses the value of a held lock. Returns `None` if another library wrote it.
+pub(crate) fn parse(value: &str) -> Option<Parts<'_>> {
+    const CLAIM_DIGITS: usize = 32;
+
     let (claim, rest) = value.split_once(':')?;
     let (round, label) = rest.split_once(':').map_or((rest, None), |(round, label)| (round, Some(label)));
-    let is_hex = claim.len() == 32 && claim.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let is_hex = claim.len() == CLAIM_DIGITS && claim.bytes().all(|byte| byte.is_ascii_hexdigit());
     let is_number = !round.is_empty() && round.bytes().all(|byte| byte.is_ascii_digit());
-    (is_hex && is_number).then_some((claim, label))
+    (is_hex && is_number).then_some(Parts { claim, round, label })
 }
 
 #[cfg(test)]
@@ -98,8 +108,8 @@ mod tests {
     #[test]
     fn a_value_contains_claim_and_label() {
         let claim = "0123456789abcdef0123456789abcdef";
-        assert_eq!(parse(&format!("{claim}:7")), Some((claim, None)));
-        assert_eq!(parse(&format!("{claim}:7:host:1")), Some((claim, Some("host:1"))));
+        assert_eq!(parse(&format!("{claim}:7")), Some(Parts { claim, round: "7", label: None }));
+        assert_eq!(parse(&format!("{claim}:7:host:1")), Some(Parts { claim, round: "7", label: Some("host:1") }));
     }
 
     #[test]

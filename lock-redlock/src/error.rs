@@ -26,10 +26,11 @@ pub(crate) fn explain<T>(
     let unanswered = count.saturating_sub(answered + failures.len());
     let refusing: Vec<_> =
         failures.iter().map(|(_, error)| error).filter(|error| error.kind() != ErrorKind::Unavailable).collect();
-    let is_temporary = refusing.iter().filter(|error| !error.is_temporary()).count() <= count - needed;
-    let decides = refusing.iter().copied().find(|error| error.is_temporary() == is_temporary);
-    let decides = decides.filter(|_| refusing.len() > count - needed);
-    let kind = decides.map_or(ErrorKind::Unavailable, Error::kind);
+    let may_fail = count - needed;
+    let is_temporary = refusing.iter().filter(|error| !error.is_temporary()).count() <= may_fail;
+    let deciding = refusing.iter().copied().find(|error| error.is_temporary() == is_temporary);
+    let deciding = deciding.filter(|_| refusing.len() > may_fail);
+    let kind = deciding.map_or(ErrorKind::Unavailable, Error::kind);
     let may_have_effect =
         unanswered > 0 || !yes.is_empty() || failures.iter().any(|(_, error)| error.effect() == Effect::Unknown);
     let effect = if may_have_effect { Effect::Unknown } else { Effect::None };
@@ -41,16 +42,14 @@ pub(crate) fn explain<T>(
     let error = Error::new(kind, effect, backend, operation, problem);
     let has_lost_connection =
         |(_, error): &(_, Error)| error.advice().and_then(Advice::remedy) == Some(Remedy::Network);
-    let error = match decides.map(Error::advice) {
-        Some(Some(advice)) => error.with_advice(advice.clone()),
-        Some(None) => error,
-        None if failures.iter().any(has_lost_connection) => {
-            error.with_advice(Advice::about(Remedy::Network, CHECK_NODES))
-        }
-        None => error.with_advice(CHECK_NODES),
+    let advice = match deciding {
+        Some(refusal) => refusal.advice().cloned(),
+        None if failures.iter().any(has_lost_connection) => Some(Advice::about(Remedy::Network, CHECK_NODES)),
+        None => Some(CHECK_NODES.into()),
     };
+    let error = if let Some(advice) = advice { error.with_advice(advice) } else { error };
     let error = if is_temporary { error.temporary() } else { error };
-    match decides.or_else(|| refusing.first().copied()).or_else(|| failures.first().map(|(_, error)| error)) {
+    match deciding.or_else(|| refusing.first().copied()).or_else(|| failures.first().map(|(_, error)| error)) {
         Some(cause) => error.with_source(cause.clone()),
         None => error,
     }

@@ -12,7 +12,7 @@ use crate::held_tokens::HeldTokens;
 use crate::mint::{self, Reading};
 use crate::node::Ballot;
 use crate::nodes::Nodes;
-use crate::round::Verdict;
+use crate::round::{NO_DEADLINE, Verdict};
 use crate::settings::Settings;
 
 /// The token of the claim's earlier grant, if a majority still has the votes that won it. Without an earlier grant,
@@ -29,7 +29,7 @@ pub(crate) async fn token_to_keep(
         let entry = Arc::clone(entry);
         async move { Ok(nodes[at].vote_of(&entry).await?.filter(|&round| round == held.round)) }
     });
-    let tally = nodes.ask(nodes.timeout_for(&settings.options, claim.lease.ttl()), None, calls).await;
+    let tally = nodes.ask(nodes.timeout_for(&settings.options, claim.lease.ttl()), NO_DEADLINE, calls).await;
     (tally.verdict == Verdict::Won).then_some(held.token)
 }
 

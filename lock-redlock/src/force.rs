@@ -24,9 +24,9 @@ pub(crate) enum Target {
 pub(crate) fn targets(seen: &[Option<NodeView>], nodes: usize) -> Vec<Target> {
     let mut holders: BTreeMap<&[u8], Vec<Target>> = BTreeMap::new();
     for view in seen.iter().flatten() {
-        let round = view.value.split(':').nth(1).and_then(|round| round.parse().ok());
-        let (holder, target) = match parse(&view.value).zip(round) {
-            Some(((claim, _), round)) => (claim.as_bytes(), Target::Claim { claim: claim.to_owned(), round }),
+        let vote = parse(&view.value).and_then(|parts| Some((parts.claim, parts.round.parse().ok()?)));
+        let (holder, target) = match vote {
+            Some((claim, round)) => (claim.as_bytes(), Target::Claim { claim: claim.to_owned(), round }),
             None => {
                 let escaped: Vec<_> = view.bytes.iter().map(|byte| format!("%{byte:02x}")).collect();
                 (&*view.bytes, Target::Foreign(escaped.concat()))
@@ -34,10 +34,12 @@ pub(crate) fn targets(seen: &[Option<NodeView>], nodes: usize) -> Vec<Target> {
         };
         holders.entry(holder).or_default().push(target);
     }
-    let may_hold = |votes: &Vec<Target>| votes.len() + nodes - seen.len() >= majority(nodes);
+    let unanswered = nodes - seen.len();
+    let may_hold = |votes: &Vec<Target>| votes.len() + unanswered >= majority(nodes);
     let free = seen.iter().filter(|view| view.is_none()).count();
     let is_blocked = free < majority(nodes) && !holders.values().any(may_hold);
     let ended = holders.into_values().filter(|votes| is_blocked || may_hold(votes));
+    // The target with the latest round covers the other votes of its claim.
     ended.filter_map(|votes| votes.into_iter().max()).collect()
 }
 

@@ -15,10 +15,23 @@ pub(crate) struct Latency {
     is_failing: AtomicBool,
 }
 
+/// How long a round must wait for a node.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Speed {
+    /// The usual node timeout is enough.
+    Quick,
+    Slow {
+        needs: Duration,
+    },
+    /// Its last call has failed, so no timeout is known to be enough.
+    Down,
+}
+
 impl Latency {
     pub(crate) fn new() -> Self {
+        let may_grow = true;
         Self {
-            node_timeout: RequestLimit::new(RedlockOptions::MAX_NODE_TIMEOUT, true),
+            node_timeout: RequestLimit::new(RedlockOptions::MAX_NODE_TIMEOUT, may_grow),
             is_failing: AtomicBool::new(false),
         }
     }
@@ -29,29 +42,31 @@ impl Latency {
         self.node_timeout.note_delay(delay.unwrap_or_default());
     }
 
-    /// The timeout that the node needs: zero if it is quick, and `None` if it is down. `grown` is the request timeout
-    /// of its connection, if that has grown.
-    pub(crate) fn needed_timeout(&self, grown: Option<Duration>) -> Option<Duration> {
-        self.node_timeout
-            .grown()
-            .max(grown)
-            .or_else(|| (!self.is_failing.load(Ordering::Relaxed)).then_some(Duration::ZERO))
+    /// `grown` is the request timeout of the node's connection, if that has grown.
+    pub(crate) fn speed(&self, grown: Option<Duration>) -> Speed {
+        match self.node_timeout.grown().max(grown) {
+            Some(needs) => Speed::Slow { needs },
+            None if self.is_failing.load(Ordering::Relaxed) => Speed::Down,
+            None => Speed::Quick,
+        }
     }
 }
 
 /// The timeout within which `majority` nodes answer, or `None` if that many are quick or too few are up. So a slow
 /// minority delays no round.
-pub(crate) fn grown_timeout(needed: impl Iterator<Item = Duration>, majority: usize) -> Option<Duration> {
+pub(crate) fn grown_timeout(speeds: impl Iterator<Item = Speed>, majority: usize) -> Option<Duration> {
     let (mut quick, mut slow) = (0, Vec::new());
-    for node_timeout in needed {
-        if node_timeout.is_zero() {
-            quick += 1;
-        } else {
-            slow.push(node_timeout);
+    for speed in speeds {
+        match speed {
+            Speed::Quick => quick += 1,
+            Speed::Slow { needs } => slow.push(needs),
+            Speed::Down => {}
         }
     }
     slow.sort_unstable();
-    slow.get(majority.checked_sub(quick + 1)?).copied()
+    let slow_in_majority = majority.saturating_sub(quick);
+    let slowest_in_majority = slow_in_majority.checked_sub(1)?;
+    slow.get(slowest_in_majority).copied()
 }
 
 #[cfg(test)]
@@ -61,12 +76,12 @@ mod tests {
     #[test]
     fn a_round_waits_longer_only_for_the_nodes_that_a_majority_needs() {
         let node_timeout = |delays: [Option<u64>; 5]| {
-            let needed = delays.into_iter().filter_map(|delay| {
+            let speeds = delays.into_iter().map(|delay| {
                 let latency = Latency::new();
                 latency.record_call(delay.map(Duration::from_secs));
-                latency.needed_timeout(None)
+                latency.speed(None)
             });
-            grown_timeout(needed, 3).map(|node_timeout| node_timeout.as_secs())
+            grown_timeout(speeds, 3).map(|node_timeout| node_timeout.as_secs())
         };
         assert_eq!(node_timeout([0, 0, 0, 3, 3].map(Some)), None);
         assert_eq!(node_timeout([3, 0, 2, 0, 1].map(Some)), Some(3));

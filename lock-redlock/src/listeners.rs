@@ -122,6 +122,7 @@ impl WakeSource for &Listeners<'_> {
     fn proven_until(&self) -> Option<Moment> {
         let proof = |listener: &OnceLock<Listener>| listener.get().and_then(WakeSource::proven_until);
         let mut proofs: Vec<_> = self.listeners.iter().map(proof).collect();
+        // The longest proofs come last, and a node without one sorts first.
         proofs.sort_unstable();
         proofs[proofs.len() - self.needed.load(Ordering::Relaxed)]
     }
@@ -138,6 +139,7 @@ pub(crate) fn estimate_waiters(woken: impl Iterator<Item = u64> + Clone) -> u64 
     if most < CROWD { most } else { woken.sum::<u64>().min(2 * most) }
 }
 
+/// Whether a subscription is known to be alive now.
 fn is_proven(until: Option<Moment>) -> bool {
     until.is_some_and(|until| !until.remaining().is_zero())
 }

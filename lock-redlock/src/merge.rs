@@ -47,28 +47,29 @@ pub(crate) fn inspection(seen: &[Option<NodeView>], nodes: usize) -> Option<Insp
     let mut holders: BTreeMap<&str, Vec<&NodeView>> = BTreeMap::new();
     for seen in seen.iter().flatten() {
         // The values of one claim may differ in their round. They still name the same holder.
-        let holder = parse(&seen.value).map_or(&*seen.value, |(claim, _)| claim);
+        let holder = parse(&seen.value).map_or(&*seen.value, |parts| parts.claim);
         holders.entry(holder).or_default().push(seen);
     }
     let most = holders.into_iter().max_by_key(|(_, votes)| votes.len());
-    let votes = most.as_ref().map_or(0, |(_, votes)| votes.len());
+    let most_votes = most.as_ref().map_or(0, |(_, votes)| votes.len());
     let unknown = nodes - seen.len();
-    let Some((holder, mut votes)) = most.filter(|_| votes >= majority(nodes)) else {
-        return (votes + unknown < majority(nodes)).then(Inspection::default);
+    let Some((holder, mut votes)) = most.filter(|_| most_votes >= majority(nodes)) else {
+        return (most_votes + unknown < majority(nodes)).then(Inspection::default);
     };
     // The lock is held for as long as a majority of the nodes holds it. A key without a ttl sorts as the longest.
     votes.sort_by_key(|vote| std::cmp::Reverse((vote.remaining.is_none(), vote.remaining)));
     // A minority may have a greater token from a failed attempt of the holder, so the most frequent one counts.
     let fences = votes.iter().filter_map(|vote| vote.fence.as_ref());
-    let tokens: Vec<u64> = fences.filter(|(_, claim)| claim == holder).map(|&(token, _)| token).collect();
+    let tokens: Vec<u64> = fences.filter(|fence| fence.claim == holder).map(|fence| fence.token).collect();
     let frequency = |token: u64| tokens.iter().filter(|&&other| other == token).count();
     let mut inspection = Inspection::default();
     inspection.held = true;
     inspection.holder = Some(holder.to_owned());
-    inspection.label = parse(&votes[0].value).and_then(|(_, label)| label).map(ToOwned::to_owned);
+    inspection.label = parse(&votes[0].value).and_then(|parts| parts.label).map(ToOwned::to_owned);
     inspection.fencing_token =
         tokens.iter().copied().max_by_key(|&token| (frequency(token), token)).map(FencingToken::new);
-    inspection.remaining = votes[majority(nodes) - 1].remaining;
+    let last_of_majority = votes[majority(nodes) - 1];
+    inspection.remaining = last_of_majority.remaining;
     Some(inspection)
 }
 
@@ -77,7 +78,8 @@ pub(crate) fn inspection(seen: &[Option<NodeView>], nodes: usize) -> Option<Insp
 pub(crate) fn agree(one: &Option<NodeView>, other: &Option<NodeView>) -> bool {
     let (Some(one), Some(other)) = (one, other) else { return one.is_none() && other.is_none() };
     let [left, other_left] = [one, other].map(|view| view.remaining.unwrap_or(Duration::MAX));
-    one.value == other.value && one.fence == other.fence && left.abs_diff(other_left) <= left / 100
+    let is_within_one_percent = left.abs_diff(other_left) <= left / 100;
+    one.value == other.value && one.fence == other.fence && is_within_one_percent
 }
 
 /// The keys that a majority of `nodes` may hold. A node that did not answer counts as holding every key, so that no
@@ -94,12 +96,13 @@ pub(crate) fn held_keys(found: &[Vec<String>], nodes: usize) -> Vec<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::reply::Fence;
 
     const A: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa";
     const B: &str = "bbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb";
 
     fn vote(claim: &str, round: u64, millis: u64, fence: Option<(u64, &str)>) -> Option<NodeView> {
-        let fence = fence.map(|(token, claim)| (token, claim.to_owned()));
+        let fence = fence.map(|(token, claim)| Fence { token, claim: claim.to_owned() });
         Some(NodeView::new(format!("{claim}:{round}:host").as_bytes(), millis, fence))
     }
 

@@ -11,11 +11,14 @@ use tokio::time::timeout;
 
 use crate::entry::{Entry, Names, channel_of};
 use crate::force::Target;
-use crate::latency::Latency;
+use crate::latency::{Latency, Speed};
 use crate::mint::Reading;
 use crate::reply::{NodeView, Vote, parse_fence, parse_vote, positive};
 use crate::scripts;
 use crate::server_map::{Assignment, ServerMap};
+
+/// The argument with which `release.lua` deletes the claim's vote, whichever round it comes from.
+const ANY_ROUND: &str = "";
 
 /// One node. A node that is down when the program starts is connected on first use.
 pub(crate) struct Node {
@@ -29,7 +32,7 @@ pub(crate) struct Node {
     capabilities: OnceLock<Capabilities>,
     server_map: Arc<ServerMap>,
     /// The node's index in the list of nodes.
-    number: usize,
+    index: usize,
     pub(crate) latency: Latency,
 }
 
@@ -90,6 +93,40 @@ pub(crate) struct VoteRenewal {
     pub(crate) last: bool,
 }
 
+impl AsRef<Self> for VoteRenewal {
+    fn as_ref(&self) -> &Self {
+        self
+    }
+}
+
+/// Owns the texts that one call of `renew.lua` borrows.
+struct RenewalInput<'a> {
+    renewal: &'a VoteRenewal,
+    keys: Vec<&'a str>,
+    won: String,
+    token: String,
+}
+
+impl<'a> RenewalInput<'a> {
+    fn new(renewal: &'a VoteRenewal) -> Self {
+        let [won, token] = renewal.grant.args();
+        Self { renewal, keys: renewal.entry.names.all(), won, token }
+    }
+
+    fn args(&self) -> [&str; 6] {
+        let VoteRenewal { entry, ttl, last, .. } = self.renewal;
+        let is_last = if *last { "1" } else { "0" };
+        [&entry.claim, &ttl.millis, &ttl.fence_millis, &self.won, is_last, &self.token]
+    }
+}
+
+/// Whether the undo of a vote wakes the waiters. It must if they may have mistaken its claim for the holder.
+#[derive(Clone, Copy)]
+pub(crate) enum Waiters {
+    Wake,
+    LeaveAsleep,
+}
+
 impl Node {
     pub(crate) fn at(url: &str, options: ConnectionOptions) -> Result<Self> {
         Ok(Self::new(Connection::server_at(url)?, Source::At(url.to_owned(), options)))
@@ -108,22 +145,21 @@ impl Node {
             opening,
             capabilities,
             server_map: Arc::default(),
-            number: 0,
+            index: 0,
             latency: Latency::new(),
         }
     }
 
-    pub(crate) fn with_server_map(self, server_map: &Arc<ServerMap>, number: usize) -> Self {
-        Self { server_map: Arc::clone(server_map), number, ..self }
+    pub(crate) fn with_server_map(self, server_map: &Arc<ServerMap>, index: usize) -> Self {
+        Self { server_map: Arc::clone(server_map), index, ..self }
     }
 
-    /// See [`Latency::needed_timeout`].
-    pub(crate) fn needed_timeout(&self) -> Option<Duration> {
+    pub(crate) fn speed(&self) -> Speed {
         let connection = match &self.source {
             Source::Given(connection) => Some(connection),
             Source::At(..) => self.opened.get(),
         };
-        self.latency.needed_timeout(connection.and_then(Connection::grown_request_limit))
+        self.latency.speed(connection.and_then(Connection::grown_request_limit))
     }
 
     /// Connects if necessary. Fails if another node is connected to the same server, which would then have two votes.
@@ -154,10 +190,10 @@ impl Node {
 
     /// Fails if the server belongs to another node.
     async fn check_distinct(&self, connection: &Connection, identity: &Arc<Identity>) -> Result<()> {
-        let other = match self.server_map.assign(self.number, &self.name, identity) {
+        let other = match self.server_map.assign(self.index, &self.name, identity) {
             Assignment::Own => return Ok(()),
             Assignment::Taken(other) => other,
-            Assignment::NeedsMark => match Box::pin(self.server_map.mark(self.number, connection, identity)).await? {
+            Assignment::NeedsMark => match Box::pin(self.server_map.mark(self.index, connection, identity)).await? {
                 Some(other) => other,
                 None => return Ok(()),
             },
@@ -249,7 +285,8 @@ impl Node {
         let args = [&*entry.claim, round, &ttl.millis, &entry.label, waiting, count];
         let call = Call { keys: &keys, args: &args };
         let answer: (Vec<u64>, Option<Vec<u8>>) = connection.run_script("acquire", &scripts::ACQUIRE, &call).await?;
-        parse_vote(&answer.0, answer.1.as_deref()).ok_or_else(|| {
+        let (numbers, holder) = &answer;
+        parse_vote(numbers, holder.as_deref()).ok_or_else(|| {
             let message = format!("a script on {} returned {answer:?}", self.name);
             Error::new(ErrorKind::Backend, Effect::Unknown, "redis", "acquire", message)
                 .with_advice("this is a bug in lock-redlock, report it")
@@ -268,18 +305,14 @@ impl Node {
     }
 
     /// Renews a batch of locks. An item's result is the round of its vote, or `None` if the claim has none.
-    pub(crate) async fn renew(&self, batch: &[VoteRenewal]) -> Vec<Result<Option<u64>>> {
+    pub(crate) async fn renew(&self, batch: &[impl AsRef<VoteRenewal> + Sync]) -> Vec<Result<Option<u64>>> {
         let (connection, asked) = match self.identified().await {
             Ok(identified) => identified,
             Err(error) => return vec![Err(error); batch.len()],
         };
-        let keys: Vec<_> = batch.iter().map(|renewal| renewal.entry.names.all()).collect();
-        let grants: Vec<_> = batch.iter().map(|renewal| renewal.grant.args()).collect();
-        let args = batch.iter().zip(&grants).map(|(VoteRenewal { entry, ttl, last, .. }, [round, token])| {
-            [&*entry.claim, &ttl.millis, &ttl.fence_millis, round, if *last { "1" } else { "0" }, token]
-        });
-        let args: Vec<_> = args.collect();
-        let calls: Vec<_> = keys.iter().zip(&args).map(|(keys, args)| Call { keys, args }).collect();
+        let inputs: Vec<_> = batch.iter().map(|renewal| RenewalInput::new(renewal.as_ref())).collect();
+        let args: Vec<_> = inputs.iter().map(RenewalInput::args).collect();
+        let calls: Vec<_> = inputs.iter().zip(&args).map(|(input, args)| Call { keys: &input.keys, args }).collect();
         let answers = connection.run_script_for_each("renew", &self.capabilities().renew, &calls).await;
         if let Err(error) = self.check_same(connection, &asked).await {
             return vec![Err(error); batch.len()];
@@ -297,6 +330,7 @@ impl Node {
         token: Option<(FencingToken, &Ttl)>,
     ) -> Result<Option<u64>> {
         let (keys, round, millis) = (entry.names.all(), round.to_string(), remaining.as_millis().max(1).to_string());
+        // Without fencing, the script reads neither of these.
         let (token, fence_millis) = token.map_or((0, ""), |(token, ttl)| (token.value(), &*ttl.fence_millis));
         let args = [&*entry.claim, &round, &millis, &entry.label, &token.to_string(), fence_millis];
         let call = Call { keys: &keys, args: &args };
@@ -323,19 +357,25 @@ impl Node {
         operation: &'static str,
     ) -> Result<Option<u64>> {
         let (connection, channel) = self.publishing().await?;
-        let (keys, [won, token]) = (entry.names.all(), grant.map(GrantId::args).unwrap_or_default());
-        let args = [&*entry.claim, "", channel.to_publish(entry.names.channel()), channel.publish(), &won, &token];
-        let (keys, args) = if grant.is_some() { (&keys[..], &args[..]) } else { (&keys[..1], &args[..4]) };
-        let answer = self.delete(connection, operation, &self.capabilities().release, &Call { keys, args }).await?;
+        let (claim, waiting, publish) = (&*entry.claim, channel.to_publish(entry.names.channel()), channel.publish());
+        let (keys, grant) = (entry.names.all(), grant.map(GrantId::args));
+        let call = match &grant {
+            Some([won, token]) => Call { keys: &keys, args: &[claim, ANY_ROUND, waiting, publish, won, token] },
+            None => Call { keys: &[&entry.names.lock], args: &[claim, ANY_ROUND, waiting, publish] },
+        };
+        let answer = self.delete(connection, operation, &self.capabilities().release, &call).await?;
         Ok(answer.map(|answer| Channel::waiters(connection, entry.names.channel(), answer)))
     }
 
-    /// Deletes the claim's vote if it comes from `round` or an earlier round. Wakes the waiters if they may have
-    /// mistaken this claim for the holder (`may_have_held`).
-    pub(crate) async fn undo(&self, entry: &Entry, round: u64, may_have_held: bool) -> Result<Option<()>> {
+    /// Deletes the claim's vote if it comes from `round` or an earlier round.
+    pub(crate) async fn undo(&self, entry: &Entry, round: u64, waiters: Waiters) -> Result<Option<()>> {
         let (connection, channel) = self.publishing().await?;
-        let args = [&*entry.claim, &round.to_string(), channel.to_publish(entry.names.channel()), channel.publish()];
-        let call = Call { keys: &[&entry.names.lock], args: if may_have_held { &args } else { &args[..2] } };
+        let (claim, round) = (&*entry.claim, round.to_string());
+        let args: &[&str] = match waiters {
+            Waiters::Wake => &[claim, &round, channel.to_publish(entry.names.channel()), channel.publish()],
+            Waiters::LeaveAsleep => &[claim, &round],
+        };
+        let call = Call { keys: &[&entry.names.lock], args };
         Ok(self.delete(connection, "acquire", &self.capabilities().release, &call).await?.map(drop))
     }
 
@@ -431,10 +471,12 @@ async fn check_permissions(connection: &Connection, prefix: &str) -> Result<Capa
     // If the key expired on a slow connection, its renewal and release would skip the commands under test.
     let ttl = Ttl::new(Duration::from_secs(10), "redlock", "connect")?.millis;
     let keys = &[&*key];
+    let (round, is_last) = ("1", "0");
+    let (no_label, no_channel, no_count) = ("", "", "");
     let runs = [
-        (&*scripts::ACQUIRE, Call { keys, args: &[&claim, "1", &ttl, "", "", ""] }),
-        (&*scripts::RENEW, Call { keys, args: &[&claim, &ttl, &ttl, "1", "0"] }),
-        (&*scripts::RELEASE, Call { keys, args: &[&claim, ""] }),
+        (&*scripts::ACQUIRE, Call { keys, args: &[&claim, round, &ttl, no_label, no_channel, no_count] }),
+        (&*scripts::RENEW, Call { keys, args: &[&claim, &ttl, &ttl, round, is_last] }),
+        (&*scripts::RELEASE, Call { keys, args: &[&claim, ANY_ROUND] }),
     ];
     let channel = channel_of(&format!("{prefix}probe"));
     let [mut renew, mut release] = [&scripts::RENEW_TEXT, &scripts::RELEASE_TEXT].map(|text| Script::new(text));

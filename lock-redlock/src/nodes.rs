@@ -16,7 +16,7 @@ use crate::ask::{self, Calls, SharedRound, Tally};
 use crate::entry::Entry;
 use crate::error::explain;
 use crate::mint::Reading;
-use crate::node::Node;
+use crate::node::{Node, Waiters};
 use crate::round::{Round, RoundKind, Verdict, majority};
 use crate::server_map::ServerMap;
 use crate::stragglers::Stragglers;
@@ -36,7 +36,7 @@ impl Nodes {
     pub(crate) fn new(nodes: Vec<Node>, prefix: &str) -> Self {
         let server_map = ServerMap::new(prefix);
         let nodes =
-            nodes.into_iter().enumerate().map(|(number, node)| node.with_server_map(&server_map, number)).collect();
+            nodes.into_iter().enumerate().map(|(index, node)| node.with_server_map(&server_map, index)).collect();
         Self { nodes, rounds: Arc::default(), stragglers: Stragglers::default() }
     }
 
@@ -81,8 +81,10 @@ impl Nodes {
     /// The longer node timeout that applies while there is no majority without a slow node. A timeout that the user has
     /// set never grows.
     pub(crate) fn grown_timeout(&self, options: &RedlockOptions) -> Option<Duration> {
-        let needed = self.iter().filter_map(Node::needed_timeout);
-        options.node_limit.is_none().then(|| latency::grown_timeout(needed, majority(self.len())))?
+        if options.node_limit.is_some() {
+            return None;
+        }
+        latency::grown_timeout(self.iter().map(Node::speed), majority(self.len()))
     }
 
     /// Runs a round about a lock that this claim holds, with `calls` as its requests.
@@ -144,7 +146,7 @@ impl Nodes {
         round: SharedRound,
         calls: Calls<Option<Reading>>,
         entry: &Arc<Entry>,
-        number: u64,
+        round_number: u64,
         then: impl FnOnce() + Send + 'static,
     ) {
         if calls.is_empty() && !round.lock().has_undo() {
@@ -153,11 +155,12 @@ impl Nodes {
         }
         // Unless the round was refused, waiters may have mistaken this claim for the holder, so the undo wakes them.
         let is_refused = round.lock().verdict() == Some(Verdict::Refused);
+        let waiters = if is_refused { Waiters::LeaveAsleep } else { Waiters::Wake };
         let (nodes, entry) = (Arc::clone(&self.nodes), Arc::clone(entry));
         let undo = move |at: usize| -> BoxFuture<'static, ()> {
             let (nodes, entry) = (Arc::clone(&nodes), Arc::clone(&entry));
             Box::pin(async move {
-                if let Err(error) = nodes[at].undo(&entry, number, !is_refused).await {
+                if let Err(error) = nodes[at].undo(&entry, round_number, waiters).await {
                     // Log only the kind, because the text may contain the key.
                     tracing::debug!(error = ?error.kind(), "a vote could not be released; it ends with its ttl");
                 }
@@ -218,7 +221,7 @@ impl Nodes {
     async fn log_in(&self, max_wait: Duration) -> Vec<Result<()>> {
         let needed = majority(self.len());
         let mut calls = self.calls(|nodes, at| async move { nodes[at].log_in().await });
-        let mut ended = ask::gather(Moment::now().saturating_add(max_wait), &mut calls, |_| false).await;
+        let mut ended = ask::gather(Moment::now().saturating_add(max_wait), &mut calls, ask::none_suffice).await;
         loop {
             let connected = ended.iter().filter(|(_, login)| login.is_ok()).count();
             if connected >= needed || connected + calls.len() < needed {
@@ -233,6 +236,11 @@ impl Nodes {
         }
         logins
     }
+}
+
+/// Makes [`Nodes::read`] wait for every node.
+pub(crate) fn never_agree<T>(_one: &T, _other: &T) -> bool {
+    false
 }
 
 impl Deref for Nodes {

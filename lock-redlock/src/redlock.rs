@@ -15,9 +15,9 @@ use crate::algorithm::{Algorithm, Outcome};
 use crate::error::explain;
 use crate::merge::Refusals;
 use crate::node::Node;
-use crate::nodes::Nodes;
+use crate::nodes::{Nodes, never_agree};
 use crate::reply::NodeView;
-use crate::round::{Verdict, majority};
+use crate::round::{NO_DEADLINE, Verdict, majority};
 use crate::settings::Settings;
 use crate::waiter::Waiter;
 use crate::{RedlockOptions, force, merge};
@@ -236,7 +236,7 @@ impl Redlock {
     /// Reads the lock, and ends the grant that it has found.
     async fn force(&self, key: &LockKey, seen: Option<&Inspection>) -> Result<Release> {
         let Algorithm { nodes, settings, .. } = &self.algorithm;
-        let views = self.views(key, "force_release", |_, _| false).await?;
+        let views = self.views(key, "force_release", never_agree).await?;
         if let Some(seen) = seen
             && !self.merged(&views, key, "force_release")?.has_grant_of(seen)
         {
@@ -252,7 +252,7 @@ impl Redlock {
             let (names, targets) = (Arc::clone(&names), Arc::clone(&targets));
             async move { nodes[at].force_release(&names, &targets).await }
         });
-        let tally = nodes.ask(node_timeout, None, calls).await;
+        let tally = nodes.ask(node_timeout, NO_DEADLINE, calls).await;
         match tally.verdict {
             Verdict::Won => Ok(Release::Released),
             Verdict::Refused => Ok(Release::NotHeld),
@@ -337,7 +337,7 @@ impl Backend for Redlock {
             let prefix = Arc::clone(&prefix);
             async move { nodes[at].list(&prefix).await }
         });
-        let found = nodes.read(nodes.read_timeout(&settings.options), self.name(), "list", calls, |_, _| false).await?;
+        let found = nodes.read(nodes.read_timeout(&settings.options), self.name(), "list", calls, never_agree).await?;
         let held = merge::held_keys(&found, nodes.len()).into_iter();
         // A name that is not a valid `LockKey` does not belong to a lock.
         Ok(held.filter_map(|key| LockKey::new(key.strip_prefix(&settings.options.prefix)?).ok()).collect())

@@ -11,17 +11,24 @@ pub(crate) struct NodeView {
     /// The exact value, which another library may have filled with any bytes.
     pub(crate) bytes: Vec<u8>,
     pub(crate) remaining: Option<Duration>,
-    /// The last token, and the claim that minted it.
-    pub(crate) fence: Option<(u64, String)>,
+    pub(crate) fence: Option<Fence>,
+}
+
+/// The last token, and the claim that minted it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Fence {
+    pub(crate) token: u64,
+    pub(crate) claim: String,
 }
 
 impl NodeView {
-    pub(crate) fn new(bytes: &[u8], remaining: u64, fence: Option<(u64, String)>) -> Self {
+    /// `remaining_millis` is zero for a lock without a ttl.
+    pub(crate) fn new(bytes: &[u8], remaining_millis: u64, fence: Option<Fence>) -> Self {
         let value = String::from_utf8_lossy(bytes).into_owned();
         Self {
             value,
             bytes: bytes.to_vec(),
-            remaining: (remaining > 0).then(|| Duration::from_millis(remaining)),
+            remaining: (remaining_millis > 0).then(|| Duration::from_millis(remaining_millis)),
             fence,
         }
     }
@@ -40,12 +47,15 @@ pub(crate) struct Refusal {
 
 /// Reads the two items that `acquire.lua` returns. Returns `None` if the script cannot have returned them.
 pub(crate) fn parse_vote(numbers: &[u64], held: Option<&[u8]>) -> Option<Vote> {
+    const REFUSED: u64 = 0;
+    const VOTED: u64 = 1;
+
     match (numbers, held) {
-        (&[0, remaining, waiters], Some(held)) => {
+        (&[REFUSED, remaining, waiters], Some(held)) => {
             Some(Err(Refusal { holder: NodeView::new(held, remaining, None), waiters }))
         }
-        ([1], None) => Some(Ok(Reading::default())),
-        (&[1, last, seconds, micros], None) => {
+        ([VOTED], None) => Some(Ok(Reading::default())),
+        (&[VOTED, last, seconds, micros], None) => {
             let time = seconds.checked_mul(1_000_000)?.checked_add(micros)?;
             Some(Ok(Reading { last, time }))
         }
@@ -53,10 +63,10 @@ pub(crate) fn parse_vote(numbers: &[u64], held: Option<&[u8]>) -> Option<Vote> {
     }
 }
 
-/// Reads the value of a fence: the last token, and the claim that minted it.
-pub(crate) fn parse_fence(value: &str) -> Option<(u64, String)> {
+/// Reads the value of a fence.
+pub(crate) fn parse_fence(value: &str) -> Option<Fence> {
     let (token, claim) = value.split_once(' ')?;
-    Some((token.parse().ok()?, claim.to_owned()))
+    Some(Fence { token: token.parse().ok()?, claim: claim.to_owned() })
 }
 
 /// Reads a number that is zero for a refusal.

@@ -20,8 +20,9 @@ use lock_core::Moment;
 
 use crate::algorithm::valid_until;
 use crate::ask::{self, Calls, SharedRound};
+use crate::node::Waiters;
 use crate::nodes::Nodes;
-use crate::round::{Round, RoundKind};
+use crate::round::{NO_DEADLINE, Round, RoundKind};
 use crate::won_round::WonLease;
 
 /// Restores the votes of one lease, in the background. [`crate::votes`] has the rule that makes this safe.
@@ -59,21 +60,22 @@ impl Restoration {
     /// at most one ttl if it arrives after the request timeout, or if the holder calls `release_after` meanwhile.
     pub(crate) async fn restore(&self, node: usize) {
         let WonLease { won, entry, token, ttl, sent_at, is_last } = &self.lease;
-        let number = self.nodes.next_round();
-        if !self.is_valid() || !won.votes().begin_restoration(number, *is_last) {
+        let round_number = self.nodes.next_round();
+        if !self.is_valid() || !won.votes().begin_restoration(round_number, *is_last) {
             return;
         }
         // The restored vote expires together with the other votes.
         let remaining = sent_at.saturating_add(ttl.given).remaining();
         let mut checks = Calls::new();
-        match self.nodes[node].restore(entry, number, remaining, token.map(|token| (token, ttl))).await {
+        match self.nodes[node].restore(entry, round_number, remaining, token.map(|token| (token, ttl))).await {
+            // Another claim has the lock on that node.
             Ok(None) => return,
             Ok(Some(round)) => checks = self.check(node, round).await,
             // Log only the kind, because the text may contain the key.
             Err(error) => tracing::debug!(error = ?error.kind(), "a vote could not be restored"),
         }
         let needs_undo = won.votes().needs_undo();
-        if needs_undo && let Err(error) = self.nodes[node].undo(entry, number, true).await {
+        if needs_undo && let Err(error) = self.nodes[node].undo(entry, round_number, Waiters::Wake).await {
             tracing::debug!(error = ?error.kind(), "a vote could not be released; it ends with its ttl");
         }
         ask::finish(checks).await;
@@ -91,7 +93,7 @@ impl Restoration {
             async move { Ok(nodes[at].vote_of(&entry).await?.filter(|&round| won.votes().counts(at, round)).map(drop)) }
         });
         let timeout_at = Moment::now().saturating_add(self.node_timeout);
-        let check = SharedRound::new(Round::new(RoundKind::Held, self.nodes.len(), timeout_at, None));
+        let check = SharedRound::new(Round::new(RoundKind::Held, self.nodes.len(), timeout_at, NO_DEADLINE));
         let verdict = ask::ask(&check, &mut calls).await.verdict;
         if self.is_valid() {
             won.votes().checked(node, round, verdict);

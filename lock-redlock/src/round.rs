@@ -8,6 +8,9 @@ use std::collections::VecDeque;
 
 use lock_core::{Effect, Moment};
 
+/// The `valid_until` of a round whose majority counts however late it comes.
+pub(crate) const NO_DEADLINE: Option<Moment> = None;
+
 /// What the nodes are asked to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RoundKind {
@@ -55,6 +58,7 @@ pub(crate) struct Round {
     /// For each node, whether the vote and the release are in flight at the same time. Empty until the grant is
     /// released.
     crossing: Vec<bool>,
+    /// The nodes whose votes must be undone now.
     undo: VecDeque<usize>,
 }
 
@@ -115,9 +119,10 @@ impl Round {
     pub(crate) fn answered(&mut self, node: usize, reply: Reply, now: Moment) {
         debug_assert!(!matches!(self.nodes[node], Node::Answered(_)), "a call ends once");
         self.nodes[node] = Node::Answered(reply);
+        let is_release_in_flight = self.crossing.get(node) == Some(&true);
         if self.verdict.is_none() {
             self.decide(now);
-        } else if self.must_undo() && self.crossing.get(node) != Some(&true) {
+        } else if self.must_undo() && !is_release_in_flight {
             self.undo_at(node);
         }
     }
@@ -147,7 +152,8 @@ impl Round {
     /// vote whose reply arrives later is always undone, because the release may have deleted only the vote of an
     /// earlier round.
     pub(crate) fn release_ended(&mut self, node: usize, has_deleted: bool) -> bool {
-        std::mem::take(&mut self.crossing[node]) && !has_deleted && self.may_have_voted(node)
+        let has_crossed_vote = std::mem::take(&mut self.crossing[node]);
+        has_crossed_vote && !has_deleted && self.may_have_voted(node)
     }
 
     /// Withdraws a won round whose grant is not returned to the caller: every vote is undone.

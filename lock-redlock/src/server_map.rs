@@ -1,7 +1,7 @@
 //! Gives each server at most one vote, however many addresses lead to it.
 //!
 //! A *node* is one entry in the client's list of addresses. The servers behind the nodes are compared by their run ids.
-//! If any server reports no run id, each node also writes its number into a key on its server, the *mark*. A second
+//! If any server reports no run id, each node also writes its index into a key on its server, the *mark*. A second
 //! node on the same server then finds the mark of the first.
 
 use std::collections::BTreeMap;
@@ -82,21 +82,22 @@ impl ServerMap {
         connection: &Connection,
         identity: &Arc<Identity>,
     ) -> Result<Option<Arc<str>>> {
+        // The mark is renewed long before it expires.
         let due_at = Moment::now().saturating_add(ASSIGNED_FOR / 3);
         let call = Call { keys: &[&self.mark], args: &[&node.to_string(), &ASSIGNED_FOR.as_millis().to_string()] };
-        let marked = match connection.run_script("connect", &scripts::MARK, &call).await {
+        let marked_by = match connection.run_script("connect", &scripts::MARK, &call).await {
             // Go on without the mark. A server that is out of memory must still renew and release, and a user may have
             // permissions only for the keys of its locks.
             Err(error) if error.kind() == ErrorKind::Rejected => {
                 tracing::warn!(%error, "cannot check whether two Redlock nodes are one server; allow INFO on each");
                 node
             }
-            marked => marked.map_err(|error| error.with_effect(Effect::None))?,
+            answer => answer.map_err(|error| error.with_effect(Effect::None))?,
         };
         let mut servers = self.servers();
-        if marked != node {
+        if marked_by != node {
             return Ok(Some(
-                servers.get(&marked).map_or_else(|| "another node".into(), |other| Arc::clone(&other.name)),
+                servers.get(&marked_by).map_or_else(|| "another node".into(), |other| Arc::clone(&other.name)),
             ));
         }
         if let Some(server) = servers.get_mut(&node).filter(|server| Arc::ptr_eq(&server.identity, identity)) {

@@ -14,6 +14,7 @@ use lock_redis::Ttl;
 use crate::algorithm::{Algorithm, Outcome};
 use crate::ask::{self, Calls};
 use crate::entry::Entry;
+use crate::latency::Speed;
 use crate::listeners::Listeners;
 use crate::merge::Refusals;
 
@@ -107,12 +108,15 @@ impl SubscribedWaiter<'_> {
         let is_woken = self.listeners.take_woken() && !self.last().refusals.nodes.is_empty();
         let took = self.last().took;
         // Two claims need no pause, and one other subscriber is often the holder, whose subscription lingers.
-        let mut pause = (is_woken && others > 1)
-            .then(|| took.saturating_mul(ROUND_TRIPS_PER_WAITER.saturating_mul(others.saturating_add(1))));
-        let overdue_at = self.began_at.saturating_add(OVERDUE_AFTER.saturating_mul(others.saturating_add(1)));
+        let waiters = others.saturating_add(1);
+        let mut pause =
+            (is_woken && others > 1).then(|| took.saturating_mul(ROUND_TRIPS_PER_WAITER.saturating_mul(waiters)));
+        let overdue_at = self.began_at.saturating_add(OVERDUE_AFTER.saturating_mul(waiters));
         if is_woken && overdue_at.remaining().is_zero() {
             self.listeners.leave_crowd(self.last().refusals.waiters);
-            pause = pause.min(STEP_BACK_GAP.checked_sub(took.saturating_mul(2)));
+            // If a read and a round do not fit into the gap, the waiter skips both the pause and the read.
+            let rest_of_gap = STEP_BACK_GAP.checked_sub(took.saturating_mul(2));
+            pause = pause.zip(rest_of_gap).map(|(pause, rest_of_gap)| pause.min(rest_of_gap));
         }
         loop {
             if let Some(longest) = pause
@@ -126,11 +130,11 @@ impl SubscribedWaiter<'_> {
                 Outcome::Granted(grant) => return Ok(Attempt::Granted(grant)),
                 Outcome::Refused(refusals) => refusals,
             };
-            let remaining = refusals.held.as_ref().map(|held| held.remaining);
+            let busy = refusals.held.as_ref().map(|held| Attempt::Busy { remaining: held.remaining });
             let took = Moment::now().saturating_duration_since(sent_at);
             *self.last() = LastRound { took, refusals, is_unreported: false };
-            if let Some(remaining) = remaining {
-                return Ok(Attempt::Busy { remaining });
+            if let Some(busy) = busy {
+                return Ok(busy);
             }
             stop.report_waiting();
             pause = Some(took.saturating_mul(ROUND_TRIPS_AFTER_SPLIT));
@@ -145,7 +149,7 @@ impl SubscribedWaiter<'_> {
             (refusals.nodes.clone(), refusals.waiters)
         };
         if holding.is_empty() && waiters >= LARGE_CROWD {
-            holding.extend(self.waiter.algorithm.nodes.iter().position(|node| node.needed_timeout().is_some()));
+            holding.extend(self.waiter.algorithm.nodes.iter().position(|node| node.speed() != Speed::Down));
         }
         // All waiters prefer the first nodes of the list, so that these nodes can count most of the waiters.
         holding.sort_unstable();
@@ -167,10 +171,11 @@ impl SubscribedWaiter<'_> {
             async move { nodes[at].inspect(&entry.names).await }
         })]);
         let timeout_at = Moment::now().saturating_add(nodes.timeout_for(&settings.options, ttl.given));
-        let seen = ask::gather(timeout_at, &mut calls, |_| false).await;
+        let seen = ask::gather(timeout_at, &mut calls, ask::none_suffice).await;
         nodes.finish_in_background(calls);
         // If the node fails or is silent, the next round decides.
-        !matches!(*seen, [(_, Ok(Some(_)))])
+        let has_vote = seen.iter().any(|(_, view)| view.as_ref().is_ok_and(Option::is_some));
+        !has_vote
     }
 
     fn last(&self) -> MutexGuard<'_, LastRound> {

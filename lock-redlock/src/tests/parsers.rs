@@ -8,9 +8,9 @@ use proptest::prelude::*;
 use proptest::sample::{Index, select};
 
 use super::seeded;
-use crate::entry::{self, Entry, Names};
+use crate::entry::{self, Entry, Names, Parts};
 use crate::mint::Reading;
-use crate::reply::{parse_fence, parse_vote};
+use crate::reply::{Fence, parse_fence, parse_vote};
 
 fn entry(id: u128, label: Option<&str>) -> Entry {
     let mut claim = fixed_claim("a", Duration::from_secs(60));
@@ -54,8 +54,10 @@ proptest! {
         id in id(), other in id(), round in number(), label in prop::option::of(text()),
     ) {
         let ours = entry(id, label.as_deref());
-        let value = ours.value(&round.to_string());
-        prop_assert_eq!(entry::parse(&value), Some((&*ours.claim, label.as_deref())));
+        let digits = round.to_string();
+        let value = ours.value(&digits);
+        let written = Parts { claim: &ours.claim, round: &digits, label: label.as_deref() };
+        prop_assert_eq!(entry::parse(&value), Some(written));
         prop_assert_eq!(entry(other, None).round_in(&value), (other == id).then_some(round));
     }
 
@@ -68,7 +70,8 @@ proptest! {
         let parts: Vec<_> = value.splitn(3, ':').collect();
         let has_digits = |part: &str, radix| !part.is_empty() && part.chars().all(|c| c.is_digit(radix));
         let is_vote = parts.len() > 1 && parts[0].len() == 32 && has_digits(parts[0], 16) && has_digits(parts[1], 10);
-        prop_assert_eq!(entry::parse(&value), is_vote.then(|| (parts[0], parts.get(2).copied())));
+        let expected = is_vote.then(|| Parts { claim: parts[0], round: parts[1], label: parts.get(2).copied() });
+        prop_assert_eq!(entry::parse(&value), expected);
         prop_assert!(ours.round_in(&value).is_none() || parts[0] == ours.claim);
     }
 
@@ -76,9 +79,9 @@ proptest! {
     fn a_fence_is_read_back(token in number(), id in id(), damage in damage()) {
         let claim = entry(id, None).claim;
         let value = format!("{token} {claim}");
-        prop_assert_eq!(parse_fence(&value), Some((token, claim)));
+        prop_assert_eq!(parse_fence(&value), Some(Fence { token, claim }));
         let value = damaged(&value, damage);
-        prop_assert!(parse_fence(&value).is_none_or(|(_, claim)| value.ends_with(&[" ", &claim].concat())));
+        prop_assert!(parse_fence(&value).is_none_or(|fence| value.ends_with(&[" ", &fence.claim].concat())));
     }
 
     #[test]

@@ -9,7 +9,7 @@ use lock_testkit::RedisServer;
 use lock_testkit::support::{TEST_LIMIT, fixed_claim};
 
 use crate::entry::{Entry, Names};
-use crate::node::{Ballot, GrantId, Node, VoteRenewal};
+use crate::node::{Ballot, GrantId, Node, VoteRenewal, Waiters};
 
 const LOCK: &str = "hasp:a";
 const FENCE: &str = "hasp-redlock-fence:{hasp:a}";
@@ -58,9 +58,9 @@ async fn undoing_an_old_round_keeps_a_newer_vote() {
     let entry = entry(false);
     assert!(node.acquire(&ballot(&entry, 3, ttl)).await.unwrap().is_ok());
     assert!(node.acquire(&ballot(&entry, 5, ttl)).await.unwrap().is_ok());
-    assert_eq!(node.undo(&entry, 3, false).await.unwrap(), None);
+    assert_eq!(node.undo(&entry, 3, Waiters::LeaveAsleep).await.unwrap(), None);
     assert!(node.inspect(&entry.names).await.unwrap().is_some());
-    assert_eq!(node.undo(&entry, 5, false).await.unwrap(), Some(()));
+    assert_eq!(node.undo(&entry, 5, Waiters::LeaveAsleep).await.unwrap(), Some(()));
     assert_eq!(node.inspect(&entry.names).await.unwrap(), None);
 }
 
@@ -73,7 +73,7 @@ async fn a_late_request_of_an_old_round_does_not_change_a_newer_vote() {
     assert!(fixture.node.acquire(&ballot(&entry, 3, &fixture.ttl)).await.unwrap().is_err());
     assert_eq!(fixture.value(), before);
     // Undoing the old round then has no effect.
-    assert_eq!(fixture.node.undo(&entry, 3, false).await.unwrap(), None);
+    assert_eq!(fixture.node.undo(&entry, 3, Waiters::LeaveAsleep).await.unwrap(), None);
     assert_eq!(fixture.value(), before);
 }
 
