@@ -14,6 +14,12 @@ use crate::error::{foreign, from_redis, is_refused_login, is_wrong_type, outdate
 use crate::keys::Keys;
 use crate::transport::{Reconnector, Transport};
 
+/// The reply to PTTL for a key that does not exist.
+const NO_SUCH_KEY: i64 = -2;
+
+/// How many keys the server checks for each SCAN.
+const SCAN_STEP: u32 = 1_000;
+
 /// One connection to one Redis, with what the three strategies share: key names, timeouts and errors.
 #[derive(Clone)]
 pub(crate) struct Connection {
@@ -136,9 +142,9 @@ impl Connection {
         let value: Option<Vec<u8>> = self.read("inspect", key, cmd("GET").arg(self.wire_key(key))).await?;
         if let Some(value) = value {
             let pttl: i64 = self.read("inspect", key, cmd("PTTL").arg(self.wire_key(key))).await?;
-            // -2: the key does not exist. -1: the key has no ttl.
-            found.held = pttl != -2;
+            found.held = pttl != NO_SUCH_KEY;
             found.holder = found.held.then(|| String::from_utf8_lossy(&value).into_owned());
+            // The reply is also negative for a key without a ttl.
             found.remaining = u64::try_from(pttl).ok().map(Duration::from_millis);
         }
         Ok(found)
@@ -152,7 +158,7 @@ impl Connection {
         let mut cursor = 0_u64;
         loop {
             let mut scan = cmd("SCAN");
-            scan.arg(cursor).arg("MATCH").arg(&pattern).arg("COUNT").arg(1_000).arg("TYPE").arg("string");
+            scan.arg(cursor).arg("MATCH").arg(&pattern).arg("COUNT").arg(SCAN_STEP).arg("TYPE").arg("string");
             let page = self.send("list", &scan).await.map_err(|error| error.with_effect(Effect::None));
             let (next, page): (u64, Vec<Vec<u8>>) = page?;
             found.extend(page.iter().filter_map(|wire_key| self.keys().lock_at(wire_key)));
@@ -221,8 +227,10 @@ fn name(address: &ConnectionAddr) -> String {
 
 /// Finds the address in a manager's `Debug` output, because a manager has no method for it: `addr: Tcp("host", 6379)`.
 fn shown_address(shown: &str) -> Option<String> {
-    let (host, rest) = shown.split_once("addr: Tcp(\"")?.1.split_once("\", ")?;
-    Some(format!("{host}:{}", rest.split_once(')')?.0))
+    let (_, address) = shown.split_once("addr: Tcp(\"")?;
+    let (host, rest) = address.split_once("\", ")?;
+    let (port, _) = rest.split_once(')')?;
+    Some(format!("{host}:{port}"))
 }
 
 #[cfg(test)]

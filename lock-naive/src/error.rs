@@ -11,7 +11,7 @@ pub(crate) fn from_redis(source: RedisError, server: &str, strategy: &str, opera
     } else {
         without_arguments(source)
     };
-    let (kind, effect, problem, advice) = classify(&source, server);
+    let Diagnosis { kind, effect, problem, advice } = classify(&source, server);
     // While connecting, no request about a lock has been sent.
     let effect = if operation == "connect" { Effect::None } else { effect };
     let is_full = matches!(source.code(), Some("OOM" | "MISCONF"));
@@ -93,8 +93,15 @@ pub(crate) fn lost(key: &LockKey, strategy: &str) -> Error {
     Error::new(ErrorKind::Lost, Effect::None, strategy, "renew", message).with_key(key)
 }
 
-/// The kind of an error, whether the request may have been applied, what went wrong, and what to do.
-fn classify(error: &RedisError, server: &str) -> (ErrorKind, Effect, String, &'static str) {
+/// What an error of the client library means.
+struct Diagnosis {
+    kind: ErrorKind,
+    effect: Effect,
+    problem: String,
+    advice: &'static str,
+}
+
+fn classify(error: &RedisError, server: &str) -> Diagnosis {
     // Since version 1.8.4 of the redis crate, a refused AUTH has a code as well. That code decides only if the server
     // is unavailable or protected, because such a server refuses AUTH whatever the password is.
     if let Some(code) = error.code()
@@ -102,57 +109,55 @@ fn classify(error: &RedisError, server: &str) -> (ErrorKind, Effect, String, &'s
         && (error.kind() != Kind::AuthenticationFailed || kind == ErrorKind::Unavailable || code == "DENIED")
     {
         // Each request is one command, and a refused command has no effect.
-        return (kind, Effect::None, format!("{server} refused: {error}"), advice);
+        return Diagnosis { kind, effect: Effect::None, problem: format!("{server} refused: {error}"), advice };
     }
+    // An error of the resolver can be recognised only by its text.
+    let text = error.to_string();
+    let is_unresolved = ["failed to lookup address", "No address found"].iter().any(|message| text.contains(message));
     match error.kind() {
-        // An error of the resolver can be recognised only by its text.
-        _ if ["failed to lookup address", "No address found"]
-            .iter()
-            .any(|message| error.to_string().contains(message)) =>
-        {
-            (
-                ErrorKind::Unavailable,
-                Effect::None,
-                format!("the host name of {server} cannot be resolved ({error})"),
-                "check its spelling and the DNS server",
-            )
-        }
-        Kind::Io if error.is_connection_refusal() => (
-            ErrorKind::Unavailable,
-            Effect::None,
-            format!("{server} refused the connection ({error})"),
-            "check that the server is up and that the address is right",
-        ),
-        Kind::Io if error.is_timeout() => (
-            ErrorKind::Unavailable,
-            Effect::Unknown,
-            format!("{server} did not answer in time ({error})"),
-            "check that it is up and reachable, and that a Redis server listens on this port",
-        ),
-        Kind::Io => (
-            ErrorKind::Unavailable,
-            Effect::Unknown,
-            format!("the connection to {server} was lost ({error})"),
-            "check the network, that a Redis server listens on this port, and its `maxclients` and `protected-mode`",
-        ),
-        Kind::AuthenticationFailed => (
-            ErrorKind::Rejected,
-            Effect::None,
-            format!("{server} refused the credentials ({error})"),
-            "check user and password",
-        ),
-        Kind::InvalidClientConfig => (
-            ErrorKind::InvalidInput,
-            Effect::None,
-            format!("the URL is invalid ({error})"),
-            "use a URL such as `redis://user:password@host:6379/0`",
-        ),
-        _ => (
-            ErrorKind::Backend,
-            Effect::Unknown,
-            format!("{server} sent an unexpected reply"),
-            "check that a Redis server listens on this port",
-        ),
+        _ if is_unresolved => Diagnosis {
+            kind: ErrorKind::Unavailable,
+            effect: Effect::None,
+            problem: format!("the host name of {server} cannot be resolved ({error})"),
+            advice: "check its spelling and the DNS server",
+        },
+        Kind::Io if error.is_connection_refusal() => Diagnosis {
+            kind: ErrorKind::Unavailable,
+            effect: Effect::None,
+            problem: format!("{server} refused the connection ({error})"),
+            advice: "check that the server is up and that the address is right",
+        },
+        Kind::Io if error.is_timeout() => Diagnosis {
+            kind: ErrorKind::Unavailable,
+            effect: Effect::Unknown,
+            problem: format!("{server} did not answer in time ({error})"),
+            advice: "check that it is up and reachable, and that a Redis server listens on this port",
+        },
+        Kind::Io => Diagnosis {
+            kind: ErrorKind::Unavailable,
+            effect: Effect::Unknown,
+            problem: format!("the connection to {server} was lost ({error})"),
+            advice: "check the network, that a Redis server listens on this port, and its `maxclients` and \
+                     `protected-mode`",
+        },
+        Kind::AuthenticationFailed => Diagnosis {
+            kind: ErrorKind::Rejected,
+            effect: Effect::None,
+            problem: format!("{server} refused the credentials ({error})"),
+            advice: "check user and password",
+        },
+        Kind::InvalidClientConfig => Diagnosis {
+            kind: ErrorKind::InvalidInput,
+            effect: Effect::None,
+            problem: format!("the URL is invalid ({error})"),
+            advice: "use a URL such as `redis://user:password@host:6379/0`",
+        },
+        _ => Diagnosis {
+            kind: ErrorKind::Backend,
+            effect: Effect::Unknown,
+            problem: format!("{server} sent an unexpected reply"),
+            advice: "check that a Redis server listens on this port",
+        },
     }
 }
 

@@ -51,15 +51,23 @@ impl Transport {
 
     /// Whether the server answers a PING on the present connection. If so, it has answered all earlier requests too.
     pub(crate) fn answers(&self) -> impl Future<Output = bool> + use<> {
-        let (own, manager) = match self {
-            Self::Own(own) => (own.current.borrow().clone(), None),
-            Self::Manager(manager) => (None, Some(manager.clone())),
+        enum Present {
+            Own(MultiplexedConnection),
+            Manager(ConnectionManager),
+            Closed,
+        }
+
+        let present = match self {
+            Self::Own(own) => {
+                own.current.borrow().clone().map_or(Present::Closed, |open| Present::Own(open.connection))
+            }
+            Self::Manager(manager) => Present::Manager(manager.clone()),
         };
         async move {
-            match (own, manager) {
-                (Some(mut own), _) => answers_ping(&mut own.connection).await,
-                (None, Some(mut manager)) => answers_ping(&mut manager).await,
-                (None, None) => false,
+            match present {
+                Present::Own(mut connection) => answers_ping(&mut connection).await,
+                Present::Manager(mut manager) => answers_ping(&mut manager).await,
+                Present::Closed => false,
             }
         }
     }
@@ -148,8 +156,8 @@ impl Reconnector {
         if !tasks.login.is_empty() {
             return None;
         }
-        let (login, (end, ended)) =
-            (log_in(self.client.clone(), self.secrets.clone(), Arc::clone(&self.current)), oneshot::channel());
+        let login = log_in(self.client.clone(), self.secrets.clone(), Arc::clone(&self.current));
+        let (end, ended) = oneshot::channel();
         tasks.login.spawn(async move {
             if let Ok(opened) = timeout(max_wait, login).await {
                 let _nobody_waits = end.send(opened);
@@ -160,11 +168,12 @@ impl Reconnector {
 
     /// Closes or replaces the connection that was opened at `since`, if the error calls for that.
     fn failed(&self, error: &RedisError, since: Moment, connect_timeout: Duration) {
-        let is_past = |moment: Moment| Moment::now() > moment.saturating_add(REPLACE_AFTER);
+        let is_old = |moment: Moment| Moment::now() > moment.saturating_add(REPLACE_AFTER);
+        let was_just_replaced = || self.tasks().replaced_at.is_some_and(|replaced_at| !is_old(replaced_at));
         let is_replica = matches!(error.code(), Some("READONLY" | "MASTERDOWN" | "REDIRECT"));
-        if error.is_connection_dropped() || is_truncated(error) || (is_replica && is_past(since)) {
+        if error.is_connection_dropped() || is_truncated(error) || (is_replica && is_old(since)) {
             self.take(since);
-        } else if is_server_fault(error) && is_past(since) && self.tasks().replaced_at.is_none_or(is_past) {
+        } else if is_server_fault(error) && is_old(since) && !was_just_replaced() {
             // The connection stays until there is a new one, because it may still serve other requests.
             self.tasks().replaced_at = Some(Moment::now());
             self.start_login(connect_timeout);
@@ -185,7 +194,10 @@ impl Reconnector {
 
 /// A refusal is an answer, too.
 async fn answers_ping(connection: &mut impl ConnectionLike) -> bool {
-    cmd("PING").exec_async(connection).await.err().is_none_or(|error| error.code().is_some())
+    match cmd("PING").exec_async(connection).await {
+        Ok(()) => true,
+        Err(error) => error.code().is_some(),
+    }
 }
 
 /// Opens a connection, and makes it the current one.
