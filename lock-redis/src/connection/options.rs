@@ -16,12 +16,15 @@ pub struct ConnectionOptions {
     /// The request timeout; 1 s unless set. It includes the wait for a connection. A request that times out has an
     /// unknown effect. Keep the timeout well below a third of the shortest ttl in use.
     ///
-    /// Unless it is set, it [grows](lock_core::backend::RequestLimit) while the store is slow.
+    /// Unless it is set, it [grows](lock_core::backend::RequestLimit) while the store is slow. A pool and a
+    /// `ConnectionManager` also have their own timeouts, by default 1 s to connect and 500 ms for a reply. Raise those
+    /// with `deadpool_redis::Manager::new_with_config` or `ConnectionManagerConfig`.
     pub request_limit: Duration,
     is_request_limit_set: bool,
     /// The timeout for connecting and logging in; 10 s unless set. If the request timeout is longer, it applies
     /// instead. A constructor waits for this long. A request waits only for the request timeout, and the login then
-    /// continues for the next request.
+    /// continues for the next request. An unresponsive connection stays open until its replacement is ready, because a
+    /// server at `maxclients` accepts no new one.
     pub connect_limit: Duration,
     /// How often a waiter tries again if no message can wake it: over a pool or a manager without pub/sub, or without
     /// permissions for the channels. 100 ms unless set, jittered by a quarter either way.
@@ -42,9 +45,16 @@ pub struct ConnectionOptions {
     pub quick_start: bool,
     /// Whether up to 64 locks that are ready at the same moment may share one call of a script; true unless set.
     ///
-    /// Each connection must first pass a test that one server has all keys. There are no batches over a manager, in a
-    /// cluster, or after a quick start. Turn them off behind a proxy that answers `HELLO 3` and `CLIENT ID`, if it
-    /// routes by the names of the locks or gains shards without closing its connections.
+    /// This saves CPU time on the server, and each lock still gets its own result. There are no batches over a manager,
+    /// in a cluster, or after a quick start.
+    ///
+    /// Some proxies send a script to the shard of its first key, so the other locks of a batch would be written to the
+    /// wrong shard. Each connection must therefore pass a test that one server has all keys, and repeats it when the
+    /// result is a minute old. If the test fails, each lock has its own request, which is logged at the level `info`.
+    ///
+    /// The test can miss the shards of a proxy that answers `HELLO 3` and `CLIENT ID`. Turn batches off if such a proxy
+    /// routes by the names of the locks, or gains shards without closing its connections. Otherwise a lock could have
+    /// two holders.
     ///
     /// Over a pool, the locks share a connection instead, and each keeps its own command. That needs no test.
     pub batches: bool,
@@ -161,7 +171,7 @@ impl ConnectionOptions {
     ///
     /// [`Credentials`](crate::Credentials) is a provider for a secret that the program reads itself. For tokens,
     /// implement the trait of the redis crate, or use its provider for Microsoft Entra ID (feature `entra-id` of that
-    /// crate).
+    /// crate). Call that provider's `start` first. AWS IAM tokens are valid for 15 minutes, so replace them every 10.
     ///
     /// The provider applies to a single server, to the master under Sentinel, and to the nodes of a cluster. Sentinels
     /// use the credentials in their URLs. A pool and a `ConnectionManager` use their own. The connection for pub/sub

@@ -42,7 +42,7 @@ pub(super) fn diagnose_code(code: &str, detail: &str) -> (ErrorKind, Advice) {
         }
         "OOM" => (ErrorKind::Rejected, "its memory is full, so raise maxmemory or free memory"),
         "MISCONF" => (ErrorKind::Rejected, "it cannot save to its disk and refuses writes, see its log"),
-        "NOPERM" => (ErrorKind::Rejected, "grant the user the missing permission (docs/operating.md lists them all)"),
+        "NOPERM" => (ErrorKind::Rejected, "grant the user the missing permission (docs/stores/redis.md#permissions)"),
         "NOAUTH" | "WRONGPASS" => return about(ErrorKind::Rejected, Remedy::Login, "check user and password"),
         "WRONGTYPE" | UNKNOWN_HASH => (
             ErrorKind::Rejected,

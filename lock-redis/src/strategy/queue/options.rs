@@ -14,6 +14,9 @@ pub struct FairOptions {
     ///
     /// Each waiter whose machine has failed delays the others by at most this time. A subscribed waiter whose process
     /// has ended causes no delay, because its connection is closed.
+    ///
+    /// A waiter expires after two and a half heartbeats without a request. A shorter heartbeat skips a paused waiter
+    /// sooner, but costs more requests. Keep it longer than two round trips, or waiters miss their turns.
     pub heartbeat: Duration,
     /// How long the last fencing token outlives its lock: see
     /// [`TokenOptions::fence_outlives`](field@crate::TokenOptions::fence_outlives).

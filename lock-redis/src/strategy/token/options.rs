@@ -80,7 +80,8 @@ impl TokenOptions {
     ///
     /// Each grant costs a second round trip, and needs a dedicated connection meanwhile. This is one of the
     /// [`Connection`]'s own ([`ConnectionOptions::pinned_connections`](crate::ConnectionOptions::pinned_connections)),
-    /// or one of its pool. Releases do not wait for replicas. There are no semaphores with this option.
+    /// or one of its pool. The grant blocks other clients while it waits, even if it is then undone. There are no
+    /// semaphores with this option.
     ///
     /// With this option a failover loses fewer locks, and an old master without any replica grants none. It does not
     /// make Redis consistent:
@@ -88,6 +89,7 @@ impl TokenOptions {
     /// - The promoted replica may be one that does not have the lock, unless `count` is the number of all replicas.
     /// - A replica that restarts loses the locks that it has only in memory.
     /// - An old master that is cut off together with `count` replicas still grants locks.
+    /// - Releases do not wait for replicas. After a failover, a released lock may reappear until its ttl expires.
     #[must_use]
     pub fn with_min_replicas(mut self, count: u32, limit: Duration) -> Self {
         self.min_replicas = Some(MinReplicas::new(count, limit));
@@ -105,7 +107,8 @@ impl TokenOptions {
     /// other means.
     ///
     /// Clients with and without this option exclude each other. Without tokens, `force_release_seen` cannot distinguish
-    /// one group of permits from the next.
+    /// one group of permits from the next. A holder can also miss a forced release, if a delayed copy of its acquire
+    /// request takes the lock again before the next renewal.
     #[must_use]
     pub const fn without_fencing(mut self) -> Self {
         self.fencing = false;

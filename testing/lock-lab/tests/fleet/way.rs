@@ -3,7 +3,7 @@
 use lock_stores::kind::Kind;
 use serde::{Deserialize, Serialize};
 
-const PAGE: &str = include_str!("../../../../docs/redis-connections.md");
+const PAGE: &str = include_str!("../../../../docs/stores/redis.md");
 
 /// How clients reach their store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,24 +33,31 @@ pub(crate) enum Promise {
     Renewal,
 }
 
-/// Each way, the end of the names of its tests, and the beginning of its row in the manual.
-const WAYS: [(Way, &str, &str); 10] = [
-    (Way::Direct, "", "`connect`"),
-    (Way::Neighbour, "-neighbour", "the same, if another database"),
-    (Way::Sentinel, "-sentinel", "`connect_sentinel`"),
-    (Way::Cluster, "-cluster", "`connect_cluster`"),
-    (Way::ManagerWithPushes, "-manager-pushes", "`from_manager_with_pushes`"),
-    (Way::Manager, "-manager", "`from_manager`"),
-    (Way::Pool, "-pool", "`from_pool` (feature"),
-    (Way::PoolWithPubSub, "-pool-pubsub", "`from_pool` and"),
-    (Way::Pooler, "-pooler", "`postgres::Lease` behind"),
-    (Way::UnshardedCluster, "-cluster-unsharded", "`connect_cluster`"),
+struct Entry {
+    way: Way,
+    /// The end of the names of its tests.
+    suffix: &'static str,
+    /// The beginning of its row in the manual's table, which has only the ways to Redis.
+    row: Option<&'static str>,
+}
+
+const WAYS: [Entry; 10] = [
+    Entry { way: Way::Direct, suffix: "", row: Some("`connect`") },
+    Entry { way: Way::Neighbour, suffix: "-neighbour", row: Some("the same, if another database") },
+    Entry { way: Way::Sentinel, suffix: "-sentinel", row: Some("`connect_sentinel`") },
+    Entry { way: Way::Cluster, suffix: "-cluster", row: Some("`connect_cluster`") },
+    Entry { way: Way::ManagerWithPushes, suffix: "-manager-pushes", row: Some("`from_manager_with_pushes`") },
+    Entry { way: Way::Manager, suffix: "-manager", row: Some("`from_manager`") },
+    Entry { way: Way::Pool, suffix: "-pool", row: Some("`from_pool` (feature") },
+    Entry { way: Way::PoolWithPubSub, suffix: "-pool-pubsub", row: Some("`from_pool` and") },
+    Entry { way: Way::Pooler, suffix: "-pooler", row: None },
+    Entry { way: Way::UnshardedCluster, suffix: "-cluster-unsharded", row: Some("`connect_cluster`") },
 ];
 
 impl Way {
     /// The ways that a strategy has.
     pub(crate) fn of(kind: Kind) -> impl Iterator<Item = Self> {
-        WAYS.into_iter().map(|(way, ..)| way).filter(move |way| match way {
+        WAYS.into_iter().map(|entry| entry.way).filter(move |way| match way {
             Self::Direct => true,
             Self::Pooler => kind == Kind::PostgresLease,
             _ => matches!(kind, Kind::Token | Kind::Reentrant | Kind::Fair),
@@ -58,7 +65,7 @@ impl Way {
     }
 
     pub(crate) fn suffix(self) -> &'static str {
-        self.entry().1
+        self.entry().suffix
     }
 
     /// Whether messages have their own connection, so that they can arrive before or after a reply.
@@ -70,16 +77,19 @@ impl Way {
     pub(crate) fn promises(self, promise: Promise) -> bool {
         const HEADINGS: [&str; 4] = ["wakes waiters", "gets its turn", "counts waiters", "a blocked worker"];
 
+        // Behind a pooler, waiters poll, and nobody sees them. So only a lease's renewal is promised.
+        let Some(start) = self.entry().row else { return matches!(promise, Promise::Renewal) };
         let lines = PAGE.lines().skip_while(|line| !line.starts_with("| way to connect |"));
         let table: Vec<Vec<_>> =
             lines.map_while(|line| Some(line.strip_prefix("| ")?.strip_suffix(" |")?.split(" | ").collect())).collect();
         let [headings, _, rows @ ..] = &table[..] else { panic!("the manual has no table of the ways") };
         assert_eq!(headings[1..].len(), HEADINGS.len(), "each column needs a test");
         for row in rows {
-            assert!(WAYS.iter().any(|way| row[0].starts_with(way.2)), "no test connects by {}", row[0]);
+            let is_tested = WAYS.iter().filter_map(|entry| entry.row).any(|start| row[0].starts_with(start));
+            assert!(is_tested, "no test connects by {}", row[0]);
         }
         let column = headings.iter().position(|heading| heading.contains(HEADINGS[promise as usize]));
-        let row = rows.iter().find(|row| row[0].starts_with(self.entry().2)).expect("the manual has each way");
+        let row = rows.iter().find(|row| row[0].starts_with(start)).expect("the manual has each way");
         match row[column.expect("the manual has each promise")] {
             "yes" => true,
             "no" => false,
@@ -87,7 +97,7 @@ impl Way {
         }
     }
 
-    fn entry(self) -> (Self, &'static str, &'static str) {
-        WAYS.into_iter().find(|entry| entry.0 == self).expect("each way is listed")
+    fn entry(self) -> Entry {
+        WAYS.into_iter().find(|entry| entry.way == self).expect("each way is listed")
     }
 }
