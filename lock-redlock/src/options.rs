@@ -40,7 +40,8 @@ pub struct RedlockOptions {
     /// two delays well above the duration of a round.
     pub max_retry_delay: Duration,
     /// How long each node keeps the last fencing token after the lock has ended; a day unless set, and at most 365
-    /// days. Each lock name takes memory for that long. Afterwards, new tokens still grow with the nodes' clocks.
+    /// days. Each lock name takes about 200 bytes plus its key for that long. Afterwards, new tokens still grow with
+    /// the nodes' clocks.
     pub fence_outlives: Duration,
     /// The options of the connection to each node. Its request timeout may be above
     /// [`node_limit`](field@RedlockOptions::node_limit), because a call continues after its round has stopped waiting.
