@@ -22,7 +22,14 @@ use crate::system;
 /// Locks in a directory, for the processes of one Linux machine. Cheap to clone.
 ///
 /// Processes exclude each other if they open the same directory with the same [prefix](field@Options::prefix). To share
-/// locks between users, create a directory that their group may write to, and pass it to [`open`](Self::open).
+/// locks between users, create a directory that their group may write to, and pass it to [`open`](Self::open). On a
+/// file system without ACLs, the directory's owner must be root or in that group.
+///
+/// The file system must be ext4, XFS, Btrfs, ZFS, F2FS, bcachefs, tmpfs or overlayfs. A lock that outlasts a reboot
+/// stays held until the date at which its lease ends. Clients remove old keys as they create new ones.
+///
+/// A waiter holds a shared `flock` on its key's directory. That blocks nobody, but tells a busy client to step back.
+/// With several busy clients and long turns, chance decides who is next.
 ///
 /// All file operations run on tokio's threads for blocking calls.
 #[derive(Clone, Debug)]

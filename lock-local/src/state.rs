@@ -1,4 +1,22 @@
-//! The state of a lock, which is the name of a file. `docs/stores/local.md` describes the format.
+//! The state of a lock, which is the name of a file.
+//!
+//! In format 1, a key's directory is `HH/HASH`. `HASH` is the SHA-256 of the prefix, a line feed and the key, and `HH`
+//! is its first two hex digits. The one file in it has one of these names:
+//!
+//! ```text
+//! v1.NONCE.TOKEN.free
+//! v1.NONCE.TOKEN.CLAIM.BOOT.UPTIME.DATE
+//! ```
+//!
+//! | field | content |
+//! | --- | --- |
+//! | `v1` | the format; clients reject other formats |
+//! | `NONCE` | 16 random hex digits |
+//! | `TOKEN` | the last fencing token; the next is this plus one, or the date in microseconds if that is greater |
+//! | `CLAIM`, `BOOT` | the holder's claim id and the kernel's boot id, with 32 hex digits each |
+//! | `UPTIME`, `DATE` | the end of the lease, in microseconds since boot and since 1970 |
+//!
+//! The content of the file is a [record](crate::record).
 
 use std::fmt;
 use std::path::Path;

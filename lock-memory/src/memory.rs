@@ -24,7 +24,7 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 /// Locks in a table of this process.
 ///
 /// Clones share the table, so two [`Locks`](lock_core::Locks) that use clones contend for the same locks. A key without
-/// a holder and waiters uses no memory.
+/// a holder and waiters uses no memory. Expired entries are removed as the table grows.
 ///
 /// Waiters form a queue, and a release hands the lock to the first waiter. A free lock therefore has no waiters, and
 /// [`try_acquire`](Backend::try_acquire) cannot overtake a waiter: while one waits, the lock is held.

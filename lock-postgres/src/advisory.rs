@@ -32,7 +32,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// | release | `SELECT pg_advisory_unlock(...)` |
 /// | wait | try again every 100 ms |
 ///
-/// Many programs use this lock, because it needs no table. It is only best effort, so prefer [`Lease`](crate::Lease).
+/// Many programs use this lock, because it needs no table and no permissions. It is only best effort, so prefer
+/// [`Lease`](crate::Lease).
 ///
 /// # What breaks it
 ///
@@ -43,10 +44,14 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 ///   release that reaches another session fails, and the lock stays held. Session mode works.
 /// - **A failover.** Session locks are not replicated. If the former server keeps running, its holders and waiters
 ///   stay there.
-/// - **Two names with the same hash**, or another program that uses the same number. They exclude each other.
 /// - **A holder that is paused**, and then writes. There is no fencing token and no fenced transaction.
 ///
-/// Each acquisition logs in, and keeps its connection until the release.
+/// # Other limits
+///
+/// - Each acquisition logs in, and keeps its connection until the release. The connection's `application_name` is the
+///   claim.
+/// - If a release is lost, the lock stays held until the server notices the closed connection.
+/// - Two names with the same hash exclude each other. So does another program that uses the same number.
 ///
 /// # Examples
 ///

@@ -23,7 +23,8 @@ const ABORT: &str = "DO $$ BEGIN RAISE EXCEPTION 'the fence of this transaction 
 /// [the guarantees](crate#guarantees) for the conditions.
 ///
 /// The fence of a [reader](lock_core::Lock::shared) keeps writers out in the same way, while other readers come and go.
-/// A permit cannot fence a transaction, because a fence cannot enforce the number of permits.
+/// It checks the group of readers, so it fails only when the whole group has been released or replaced. A permit
+/// cannot fence a transaction, because a fence cannot enforce the number of permits.
 ///
 /// The transaction must run in the database that has the locks. Its user needs SELECT and UPDATE on `hasp_lease`.
 ///

@@ -62,14 +62,24 @@ pub(crate) const NAME: &str = "postgres-lease";
 /// # Permissions
 ///
 /// A user of locks needs SELECT, INSERT, UPDATE and DELETE on both tables. A user that only fences transactions needs
-/// SELECT and UPDATE on `hasp_lease`. The user that creates the tables needs CREATE on the schema. Since PostgreSQL 15,
-/// only the owner of the database has it on the schema `public`.
+/// SELECT and UPDATE on `hasp_lease`. Both need USAGE on the schema, and EXECUTE on the functions, which they have by
+/// default. The user that creates the tables needs CREATE on the schema. Since PostgreSQL 15, only the owner of the
+/// database has it on the schema `public`.
 ///
 /// # Connections
 ///
 /// `Lease` opens its own connections for each tokio runtime: [up to four](field@LeaseOptions::connections) for
 /// acquisitions and releases, one more for renewals, and one for the notifications that wake waiters. A renewal can use
 /// any of the first five, so it does not depend on a new login.
+///
+/// While no synchronous replica answers, each grant that waits for its commit occupies a connection and locks its row.
+/// Other clients wait for that commit until the request timeout, and then fail with `Unavailable`. So does `inspect`,
+/// unless the name is new. A lock whose release cannot commit stays held until its lease expires.
+///
+/// # Keys in logs
+///
+/// `tokio-postgres` logs SQL, which may contain lock keys, at the level `debug`. `Lease` hides these messages from
+/// `tracing` subscribers. If your keys are secret and your logger uses the crate `log`, set `tokio_postgres=info`.
 ///
 /// # Examples
 ///
@@ -130,9 +140,57 @@ impl Lease {
 
     /// Connects to the server at `url` with `options`.
     ///
-    /// It accepts the URLs, connection strings and environment variables of `psql`, with the differences that the
-    /// manual lists under "PostgreSQL connections". Each login reads `.pgpass` and the TLS files again. If the URL
-    /// names several hosts, the client uses the primary.
+    /// It accepts the URLs, connection strings and environment variables of `psql`. Each login reads `.pgpass` and the
+    /// TLS files again.
+    ///
+    /// # Differences from `psql`
+    ///
+    /// These can lead to another server or other tables, so the client warns of them:
+    ///
+    /// - `PGHOSTADDR` does not override an explicit host, and `PGSERVICE` is not read.
+    /// - If a URL names the server twice, a socket is preferred, and otherwise the last `host` or `hostaddr`.
+    /// - `options` adds to `PGOPTIONS` instead of replacing it.
+    ///
+    /// The other differences:
+    ///
+    /// - An unsupported parameter, such as `sslcrl`, causes only a warning. `lock-any` and `hasp` refuse it.
+    /// - `connect_timeout` can only lengthen [the connect timeout](field@LeaseOptions::connect_limit).
+    /// - A `+` in a URL parameter is a space. Write `%2B` for a plus.
+    /// - The files in `~/.postgresql` are not read. Name them in the URL.
+    /// - rustls rejects X.509 version 1, P-521 keys, ECDSA signatures with SHA-512, and keys with a passphrase.
+    /// - Only `channel_binding=require` enables channel binding. It fails if the server's certificate is signed with
+    ///   RSA-PSS.
+    /// - `sslmode=prefer` does not fall back to plain text after a failed TLS handshake.
+    ///
+    /// # TLS
+    ///
+    /// `sslrootcert` may name the server's self-signed certificate. `sslrootcert=system` means `verify-full` with the
+    /// system's CAs. With `require`, a file that is missing at startup turns the check off, with a warning.
+    ///
+    /// The client normally connects with `tokio-postgres`. It uses sqlx, with the limits that
+    /// [`from_pool`](Lease::from_pool) lists, in two cases:
+    ///
+    /// - Your program enables TLS in sqlx, but not this crate's feature `tls`.
+    /// - The server's `scram_iterations` was above 100,000 when the password was set. A file in `sslrootcert` then
+    ///   implies `verify-full`.
+    ///
+    /// # Several hosts
+    ///
+    /// The client uses the primary, and must be able to read `pg_settings` to find it. When it starts or changes
+    /// servers, it fails if another host refuses the login and may be a former primary. Unless that host's
+    /// `lc_messages` is English, this includes a host that is starting or has `hot_standby` off.
+    ///
+    /// The client still connects if the primary proves that this host is its replica:
+    ///
+    /// - The user needs the role `pg_read_all_stats`.
+    /// - The client must reach the primary at the server's own address and port, without a pooler or a tunnel.
+    /// - The host must stream directly from the primary, from the address that the URL leads to. It must confirm a new
+    ///   change within the request timeout.
+    ///
+    /// The primary knows a replica only by its IP address. So if several servers share an address, name them all.
+    ///
+    /// The addresses of one hostname count as one host, and are tried in order. The client goes on to the next address
+    /// after half a second without a reply, or when a login has used its share of the connect timeout.
     ///
     /// # Errors
     ///
@@ -152,6 +210,14 @@ impl Lease {
     ///
     /// The locks open their own connections, so they can be renewed and released while the pool is exhausted. Each new
     /// connection uses the pool's latest options (`set_connect_options`), but not its `after_connect`.
+    ///
+    /// These connections use sqlx, which has some limits:
+    ///
+    /// - It has no channel binding, and checks no certificate with `sslmode=require`, so use `verify-full`. It trusts
+    ///   its built-in CAs in addition to `sslrootcert`.
+    /// - It does not skip a silent address of a hostname.
+    /// - It hides the warning of a commit whose wait for a synchronous replica was cancelled. That grant then counts,
+    ///   although a failover may lose it. So end such a commit with `pg_terminate_backend`, never `pg_cancel_backend`.
     ///
     /// # Errors
     ///
@@ -222,6 +288,10 @@ impl Lease {
     /// Run it again after you rename or copy the schema. Until then, that schema rejects readers, permits and fences.
     ///
     /// To create the tables with other tools, use the SQL of [`migration`](Lease::migration).
+    ///
+    /// To merge two sets of tables, stop the clients of one set and wait until their leases expire. Then drop that
+    /// set's tables and functions, grant the permissions on the other set, and restart those clients with its
+    /// [schema](field@LeaseOptions::schema).
     ///
     /// # Errors
     ///

@@ -7,7 +7,8 @@
 //! | the *mark* of a hold that was released by force | a released row named `<key>`, the byte 2, `<claim>.<token>` |
 //! | a waiter | a row in the queue, with the claim `~<size>.<claim>`; the size is the number of permits, or 0 |
 //!
-//! So to a writer's statements, a group looks like one holder. No key contains the bytes 1 and 2.
+//! So to a writer's statements, a group looks like one holder. Its label is `shared`. No key contains the bytes 1
+//! and 2.
 //!
 //! Each step calls one function in `src/sql/share`. The function locks the group's row FOR NO KEY UPDATE, which does
 //! not conflict with fences. It reads the holds in a later statement, because the locking statement sees only a

@@ -1,4 +1,6 @@
 //! Wakes waiters with the notifications that releases send (LISTEN and NOTIFY).
+//!
+//! The channel is `hasp_waiter`. A notification names the first two waiters: `<claim>[,<claim>] <key>`.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -24,7 +26,8 @@ const LINGER: Duration = Duration::from_secs(10);
 /// [`wait::PROOF_INTERVAL`], because the server may be overloaded.
 const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 
-/// A queue entry lasts for the ttl of its claim, within these bounds. The SQL files repeat these numbers.
+/// A queue entry lasts for the ttl of its claim, within these bounds. A waiter that dies can delay the others for that
+/// long. The SQL files repeat these numbers.
 pub(super) const LONGEST_ENTRY: Duration = Duration::from_secs(20);
 const SHORTEST_ENTRY: Duration = Duration::from_secs(2);
 
