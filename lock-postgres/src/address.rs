@@ -21,6 +21,10 @@ use self::parameters::Parameters;
 use self::passfile::Passfiles;
 use self::security::Security;
 
+/// Linux refuses larger values for its keepalives, which would make the connection fail.
+const MAX_KEEPALIVE_SECONDS: u32 = 32_767;
+const MAX_KEEPALIVE_COUNT: u32 = 127;
+
 /// The servers, and how to log in. It has no `Debug`, because it may contain a password.
 pub(crate) struct Address {
     /// At least one.
@@ -79,8 +83,8 @@ fn config(parameters: &Parameters, hosts: &[Host]) -> Config {
     }
 
     config.keepalives(parameters.written("keepalives") != Some("0"));
-    // Linux refuses larger values, which would make the connection fail.
-    let seconds = |name| parameters.positive(name).map(|seconds| Duration::from_secs(seconds.min(32_767).into()));
+    let seconds =
+        |name| parameters.positive(name).map(|seconds| Duration::from_secs(seconds.min(MAX_KEEPALIVE_SECONDS).into()));
     if let Some(idle) = seconds("keepalives_idle") {
         config.keepalives_idle(idle);
     }
@@ -88,7 +92,7 @@ fn config(parameters: &Parameters, hosts: &[Host]) -> Config {
         config.keepalives_interval(interval);
     }
     if let Some(count) = parameters.positive("keepalives_count") {
-        config.keepalives_retries(count.min(127));
+        config.keepalives_retries(count.min(MAX_KEEPALIVE_COUNT));
     }
     if let Some(millis) = parameters.positive("tcp_user_timeout") {
         config.tcp_user_timeout(Duration::from_millis(millis.into()));

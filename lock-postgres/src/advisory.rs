@@ -122,7 +122,8 @@ impl Advisory {
     }
 
     async fn new(source: Source) -> Result<Self> {
-        let server = Server::new(source, None, RequestLimit::new(REQUEST_TIMEOUT, true));
+        let (secrets, may_grow) = (None, true);
+        let server = Server::new(source, secrets, RequestLimit::new(REQUEST_TIMEOUT, may_grow));
         let locks = SessionLocks { server, request_timeout: REQUEST_TIMEOUT };
         let first = locks.open().await.map_err(|failure| error::explain_connect(failure, NAME, &locks.server))?;
         match pooler::shares_sessions(&locks, first).await {
@@ -137,7 +138,8 @@ impl Advisory {
     #[cfg(feature = "lab")]
     pub(crate) fn with_request_limit(mut self, request_timeout: Duration) -> Self {
         self.locks.request_timeout = request_timeout;
-        self.locks.server.adaptive_timeout = RequestLimit::new(request_timeout, false);
+        let may_grow = false;
+        self.locks.server.adaptive_timeout = RequestLimit::new(request_timeout, may_grow);
         self
     }
 }
@@ -157,7 +159,8 @@ impl Backend for Advisory {
     }
 
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
-        self.locks.attempt(claim, &mut None).await
+        let mut session = None;
+        self.locks.attempt(claim, &mut session).await
     }
 
     async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {

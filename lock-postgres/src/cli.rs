@@ -36,10 +36,11 @@ pub struct Session(Client);
 impl Session {
     /// Connects with the timeouts and secrets of `options`.
     pub async fn connect(url: &str, options: &LeaseOptions) -> lock_core::Result<Self> {
+        let may_grow = false;
         let server = Server::new(
             Source::parse(url, NAME)?,
             options.secrets.clone(),
-            RequestLimit::new(options.request_limit, false),
+            RequestLimit::new(options.request_limit, may_grow),
         );
         let timeouts = server.timeouts(options.request_limit, options.connect_limit);
         let connected = server.log_in(&Profile::default(), timeouts).await;

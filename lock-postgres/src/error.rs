@@ -1,5 +1,6 @@
 mod convert;
 mod diagnosis;
+pub(crate) mod sqlstate;
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -8,8 +9,7 @@ use lock_core::{Advice, Effect, Error, ErrorKind, Remedy};
 use sqlx::Error as SqlError;
 
 pub(crate) use self::convert::{convert, unreplicated};
-pub(crate) use self::diagnosis::FENCE_LOST;
-use self::diagnosis::{Diagnosis, FULL_POOLER, INTERNAL, PROTOCOL, WRONG_DATABASE, diagnose};
+use self::diagnosis::{Diagnosis, FULL_POOLER, WRONG_DATABASE, diagnose};
 
 /// The backend name in errors that belong to neither strategy.
 pub(crate) const NAME: &str = "postgres";
@@ -31,11 +31,13 @@ pub(crate) enum Failure {
     Timeout(Duration),
     /// As `Timeout`, but behind a pooler.
     PoolerTimeout(Duration),
-    /// All of our connections were in use for too long. The value is their number.
-    AllInUse(usize),
-    /// A statement was sent again because its connection was lost, and the second copy failed or changed nothing. The
+    /// All of our connections were in use for too long.
+    AllInUse { connections: usize },
+    /// A statement was sent again because its connection was lost, and the second copy has failed in this way. The
     /// first copy may have taken effect, or may still do so.
-    Repeated(Option<Box<Self>>),
+    Repeated(Box<Self>),
+    /// A statement may have taken effect, or may still do so. Its reply is lost, and no later copy shows the effect.
+    ReplyLost,
     /// Another transaction has locked the row of the lock.
     Locked,
     /// Nobody holds the lock, but a transaction that has written its row has not ended within the request timeout.
@@ -49,7 +51,7 @@ pub(crate) enum Failure {
     /// Two of the hosts are different servers, and both accept writes.
     TwoPrimaries,
     /// A primary was found, but this other host refuses the login, so it may be a second primary.
-    UnknownRole(String, Box<Self>),
+    UnknownRole { host: String, refusal: Box<Self> },
     /// What is wrong with the client's certificate, its key, or the CA certificates.
     Certificates(String),
     /// The server refuses a login or role that worked before. This is an outage, because new credentials may arrive.
@@ -84,7 +86,7 @@ impl Failure {
             Self::Connect(error) | Self::Request(error) | Self::Partial(error) => {
                 Some(error.as_database_error()?.code()?.into_owned())
             }
-            Self::Repeated(failure) => failure.as_ref()?.sqlstate(),
+            Self::Repeated(failure) => failure.sqlstate(),
             _ => None,
         }
     }
@@ -111,7 +113,7 @@ impl Failure {
 
     /// Whether a proxy, not the server, has refused the login. It also refuses a valid user that it fails to look up.
     pub(crate) fn is_refused_by_proxy(&self) -> bool {
-        self.sqlstate().as_deref() == Some(INTERNAL) && self.diagnosis().kind == ErrorKind::Rejected
+        self.sqlstate().as_deref() == Some(sqlstate::INTERNAL_ERROR) && self.diagnosis().kind == ErrorKind::Rejected
     }
 
     /// Whether a login might work with another user, password or certificate.
@@ -127,9 +129,9 @@ impl Failure {
             || diagnosis::TOO_MANY_CLIENTS.iter().any(|words| self.says(words));
         let is_closed_to_logins = match self.sqlstate().as_deref() {
             // A start and a shutdown share this code, so a translated message counts as a shutdown.
-            Some("57P03") => !diagnosis::NOT_STARTED.iter().any(|message| self.says(message)),
+            Some(sqlstate::CANNOT_CONNECT_NOW) => !diagnosis::NOT_STARTED.iter().any(|message| self.says(message)),
             // The database does not allow connections.
-            Some("55000") => true,
+            Some(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE) => true,
             // The words of a pooler.
             _ => self.says("shutting down"),
         };
@@ -139,7 +141,16 @@ impl Failure {
     /// Whether a missing permission may be the cause. Without USAGE on a schema, its tables appear not to exist.
     pub(crate) fn may_lack_permission(&self) -> bool {
         matches!(self, Self::Request(_))
-            && matches!(self.sqlstate().as_deref(), Some("42501" | "42704" | "42P01" | "42883" | "3F000"))
+            && matches!(
+                self.sqlstate().as_deref(),
+                Some(
+                    sqlstate::INSUFFICIENT_PRIVILEGE
+                        | sqlstate::UNDEFINED_OBJECT
+                        | sqlstate::UNDEFINED_TABLE
+                        | sqlstate::UNDEFINED_FUNCTION
+                        | sqlstate::INVALID_SCHEMA_NAME
+                )
+            )
     }
 
     /// Whether the connection has broken, or the server has closed it. The request's effect may be unknown.
@@ -148,8 +159,16 @@ impl Failure {
         match error {
             SqlError::Io(_) => true,
             SqlError::Database(error) => match error.code().as_deref() {
-                Some(PROTOCOL) => error.message() == "client_idle_timeout",
-                code => matches!(code, Some("57P01" | "57P02" | "57P03" | "57P05")),
+                Some(sqlstate::PROTOCOL_VIOLATION) => error.message() == "client_idle_timeout",
+                code => matches!(
+                    code,
+                    Some(
+                        sqlstate::ADMIN_SHUTDOWN
+                            | sqlstate::CRASH_SHUTDOWN
+                            | sqlstate::CANNOT_CONNECT_NOW
+                            | sqlstate::IDLE_SESSION_TIMEOUT
+                    )
+                ),
             },
             _ => false,
         }
@@ -157,20 +176,23 @@ impl Failure {
 
     /// Whether the transaction is read-only. Its session may date from a time when the server accepted no writes.
     pub(crate) fn is_read_only(&self) -> bool {
-        self.sqlstate().as_deref() == Some("25006")
+        self.sqlstate().as_deref() == Some(sqlstate::READ_ONLY_SQL_TRANSACTION)
     }
 
     /// Whether the statement may be retried at once, because it failed only on a conflict or a stale prepared plan.
     pub(crate) fn may_be_repeated(&self) -> bool {
-        // Serialization failure, deadlock, and a plan for a table that has been replaced.
-        matches!(self.sqlstate().as_deref(), Some("40001" | "40P01" | "0A000"))
+        // The server reports a plan for a table that has been replaced as an unsupported feature.
+        matches!(
+            self.sqlstate().as_deref(),
+            Some(sqlstate::SERIALIZATION_FAILURE | sqlstate::DEADLOCK_DETECTED | sqlstate::FEATURE_NOT_SUPPORTED)
+        )
     }
 
     /// Whether the last copy of the request was refused, and has changed nothing.
     pub(crate) fn is_refusal(&self) -> bool {
         match self {
             Self::Request(_) => self.diagnosis().effect == Effect::None,
-            Self::Repeated(Some(last)) => last.is_refusal(),
+            Self::Repeated(last) => last.is_refusal(),
             _ => false,
         }
     }
@@ -183,7 +205,15 @@ impl Failure {
         let Diagnosis { kind, effect, .. } = self.diagnosis();
         effect == Effect::None
             && kind != ErrorKind::Backend
-            && !matches!(error.code().as_deref(), Some("25006" | "0A000" | "42883" | PROTOCOL))
+            && !matches!(
+                error.code().as_deref(),
+                Some(
+                    sqlstate::READ_ONLY_SQL_TRANSACTION
+                        | sqlstate::FEATURE_NOT_SUPPORTED
+                        | sqlstate::UNDEFINED_FUNCTION
+                        | sqlstate::PROTOCOL_VIOLATION
+                )
+            )
     }
 
     fn diagnosis(&self) -> Diagnosis {
@@ -213,13 +243,13 @@ impl Failure {
                 format!("the pooler did not answer within {max_wait:?}"),
                 FULL_POOLER,
             ),
-            Self::AllInUse(count) => Diagnosis::outage(
+            Self::AllInUse { connections } => Diagnosis::outage(
                 Effect::None,
-                format!("all {count} connections for locks were in use"),
+                format!("all {connections} connections for locks were in use"),
                 Advice::about(Remedy::Code, "{raise `LeaseOptions::connections`, or }check the server's load"),
             ),
-            Self::Repeated(Some(failure)) => Diagnosis { effect: Effect::Unknown, ..failure.diagnosis() },
-            Self::Repeated(None) => Diagnosis::outage(
+            Self::Repeated(failure) => Diagnosis { effect: Effect::Unknown, ..failure.diagnosis() },
+            Self::ReplyLost => Diagnosis::outage(
                 Effect::Unknown,
                 "the connection to the server was lost",
                 "check the network and the server's log",
@@ -247,7 +277,7 @@ impl Failure {
                 "two of the hosts are primaries, and each would grant the same lock",
                 "name only the servers of one cluster, and stop a former primary",
             ),
-            Self::UnknownRole(host, refusal) => Diagnosis::outage(
+            Self::UnknownRole { host, refusal } => Diagnosis::outage(
                 Effect::None,
                 format!("{host} may be a former primary that still has holders: {}", refusal.diagnosis().problem),
                 "let this client log in there, or stop a former primary with `pg_ctl stop -m fast` (with the role \
@@ -280,7 +310,7 @@ impl Failure {
         match self {
             Self::Connect(source) | Self::Request(source) | Self::Partial(source) => error.with_source(source),
             Self::Shared(shared) => error.with_source_of(&shared.error),
-            Self::Repeated(Some(failure)) | Self::Outdated(failure) => failure.into_source_of(error),
+            Self::Repeated(failure) | Self::Outdated(failure) => failure.into_source_of(error),
             _ => error,
         }
     }

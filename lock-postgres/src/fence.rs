@@ -9,7 +9,7 @@ use self::begin::begin;
 pub use self::statement::FenceStatement;
 use self::statement::NAME;
 pub(crate) use self::statement::{FenceFunction, GroupFence};
-use crate::error::{Failure, explain};
+use crate::error::{Failure, explain, sqlstate};
 
 /// Makes a transaction fail. It needs none of our functions, because the guard may belong to another store.
 const ABORT: &str = "DO $$ BEGIN RAISE EXCEPTION 'the fence of this transaction was refused'; END $$";
@@ -116,7 +116,7 @@ pub trait FenceTransaction {
 #[must_use]
 pub fn was_idle_too_long(error: &sqlx::Error) -> bool {
     let code = error.as_database_error().and_then(sqlx::error::DatabaseError::code);
-    matches!(code.as_deref(), Some("25P03" | "25P04"))
+    matches!(code.as_deref(), Some(sqlstate::IDLE_IN_TRANSACTION_SESSION_TIMEOUT | sqlstate::TRANSACTION_TIMEOUT))
 }
 
 impl FenceTransaction for LockGuard {

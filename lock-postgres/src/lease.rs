@@ -274,9 +274,17 @@ impl Lease {
         if self.table.connections.has_pooler() {
             let schema = [Value::Optional(self.names.schema())];
             let Answer { rows, .. } = self.table.connections.run(&self.table.statements.callable, &schema).await?;
-            let acquires = rows.iter().map(|row| row.try_get("acquires")).collect::<Result<Vec<bool>, _>>()?;
-            self.table.statements.acquire.set_callable(acquires.contains(&true));
-            self.table.statements.release.set_callable(acquires.contains(&false));
+            let (mut can_acquire, mut can_release) = (false, false);
+            // There is a row for each of the two functions that this user can call.
+            for row in rows {
+                if row.try_get("acquires")? {
+                    can_acquire = true;
+                } else {
+                    can_release = true;
+                }
+            }
+            self.table.statements.acquire.set_callable(can_acquire);
+            self.table.statements.release.set_callable(can_release);
         }
         Ok(())
     }
@@ -328,7 +336,9 @@ impl Lease {
     async fn end_grant(&self, key: &LockKey, found: &Inspection) -> Result<Release> {
         let explain = |failure| explain(failure, NAME, "force_release").with_key(key);
         let Some(token) = found.fencing_token else { return Ok(Release::NotHeld) };
-        match found.holder.as_deref().filter(|_| found.blocked_by.is_none()) {
+        // If a transaction blocks the lock, `holder` is only its last holder, whose lease is over.
+        let current_holder = found.holder.as_deref().filter(|_| found.blocked_by.is_none());
+        match current_holder {
             Some(holder) if is_group(holder) => self.table.release_group(key, token).await.map_err(explain),
             Some(holder) => self.table.free(key, holder, Some(token), "force_release").await,
             None => {

@@ -47,7 +47,9 @@ pub(super) fn read(parameters: &Parameters, defaults: &PgConnectOptions) -> Resu
              name the server only once, and in the same way for all clients"
         );
     }
-    let names = split(host.as_deref().filter(|host| targets == of_psql && !host.starts_with('/')).unwrap_or(targets));
+    // If the client connects to a `hostaddr`, `host` still names the server for TLS and `.pgpass`.
+    let hostnames = host.as_deref().filter(|host| targets == of_psql && !host.starts_with('/'));
+    let names = split(hostnames.unwrap_or(targets));
     let (targets, ports) = (split(targets), ports(parameters)?);
     if ports.len() > 1 && ports.len() != targets.len() {
         return Err("there must be one port, or one for each host".to_owned());
@@ -75,6 +77,7 @@ fn ports(parameters: &Parameters) -> Result<Vec<u16>, String> {
     let ports = list.split(',').map(|port| if port.is_empty() { Ok(DEFAULT_PORT) } else { port.parse() });
     let has_one_host = !parameters.value("host", "PGHOST").is_some_and(|hosts| hosts.contains(','));
     match (ports.collect::<Result<Vec<_>, _>>(), parameters.written("port")) {
+        // A list of ports in PGPORT is meant for a list of hosts.
         (Ok(ports), written) if written.is_some() || ports.len() == 1 || !has_one_host => Ok(ports),
         (_, Some(_)) => Err("a port is not a number up to 65535".to_owned()),
         (_, None) => {

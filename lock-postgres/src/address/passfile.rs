@@ -51,7 +51,8 @@ impl Passfiles {
             false => (&[&host.target, &in_brackets], &[&host.name]),
         };
         let of_sqlx = find(hosts_of_sqlx, self.database.as_deref().unwrap_or_default()).map(str::to_owned);
-        let of_psql = find(hosts_of_psql, self.database.as_deref().unwrap_or(user)).map(|rest| field(rest).0);
+        let of_psql = find(hosts_of_psql, self.database.as_deref().unwrap_or(user));
+        let of_psql = of_psql.map(field).map(|(password, _rest)| password);
         let mut passwords: Vec<_> = of_sqlx.into_iter().chain(of_psql).collect();
         passwords.dedup();
         passwords

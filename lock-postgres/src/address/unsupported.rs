@@ -17,53 +17,102 @@ const VERIFY: &str = "remove it, and check that it is the right server with sslm
 const REVOKED: &str = "remove it, and name a CA in `sslrootcert` that has no revoked certificates";
 const ON_SERVER: &str = "remove it, and set it on the server";
 
-/// Parameters of which only some values are honoured: the name, its variable, those values, and what to do instead.
-const LIMITED: &[(&str, &str, &[&str], &str)] = &[
-    ("channel_binding", "PGCHANNELBINDING", &["disable", "prefer", "require"], "write require"),
-    ("gssencmode", "PGGSSENCMODE", &["disable", "prefer"], VERIFY),
-    ("min_protocol_version", "", &["3.0"], "remove it"),
-    ("replication", "", &["0", "false", "no", "off"], "remove it, because locks need an ordinary connection"),
-    ("require_auth", "PGREQUIREAUTH", &[], VERIFY),
-    (
-        "requirepeer",
-        "PGREQUIREPEER",
-        &[],
-        "remove it, and keep the socket in a directory that only the server can write to",
-    ),
-    ("requiressl", "", &["0", "1", "false", "true"], VERIFY),
-    ("service", "PGSERVICE", &[], "write the host, the database and the user of that service instead"),
-    ("ssl", "", &["0", "1", "false", "true"], VERIFY),
-    ("ssl_max_protocol_version", "", &["tlsv1.3"], ON_SERVER),
-    ("ssl_min_protocol_version", "PGSSLMINPROTOCOLVERSION", &["tlsv1", "tlsv1.1", "tlsv1.2"], ON_SERVER),
-    ("sslcertmode", "PGSSLCERTMODE", &["allow"], "remove it, because a certificate is sent only with `sslcert`"),
-    ("sslcrl", "PGSSLCRL", &[], REVOKED),
-    ("sslcrldir", "PGSSLCRLDIR", &[], REVOKED),
-    ("sslnegotiation", "", &["postgres"], "remove it, because every server also accepts the usual handshake"),
-    ("sslpassword", "", &[], "remove the passphrase from the key with `openssl pkey -in FILE`"),
-    ("sslsni", "", &["1"], "remove it, and write an address instead of the host's name"),
-    (
-        "target_session_attrs",
-        "PGTARGETSESSIONATTRS",
-        &["any", "primary", "read-write"],
-        "write read-write, because locks need the primary",
-    ),
+/// A parameter of which only some values are honoured.
+struct Limited {
+    name: &'static str,
+    /// Its environment variable. It is empty if we check none.
+    variable: &'static str,
+    honoured: &'static [&'static str],
+    /// What to do instead of using another value.
+    remedy: &'static str,
+}
+
+const LIMITED: &[Limited] = &[
+    Limited {
+        name: "channel_binding",
+        variable: "PGCHANNELBINDING",
+        honoured: &["disable", "prefer", "require"],
+        remedy: "write require",
+    },
+    Limited { name: "gssencmode", variable: "PGGSSENCMODE", honoured: &["disable", "prefer"], remedy: VERIFY },
+    Limited { name: "min_protocol_version", variable: "", honoured: &["3.0"], remedy: "remove it" },
+    Limited {
+        name: "replication",
+        variable: "",
+        honoured: &["0", "false", "no", "off"],
+        remedy: "remove it, because locks need an ordinary connection",
+    },
+    Limited { name: "require_auth", variable: "PGREQUIREAUTH", honoured: &[], remedy: VERIFY },
+    Limited {
+        name: "requirepeer",
+        variable: "PGREQUIREPEER",
+        honoured: &[],
+        remedy: "remove it, and keep the socket in a directory that only the server can write to",
+    },
+    Limited { name: "requiressl", variable: "", honoured: &["0", "1", "false", "true"], remedy: VERIFY },
+    Limited {
+        name: "service",
+        variable: "PGSERVICE",
+        honoured: &[],
+        remedy: "write the host, the database and the user of that service instead",
+    },
+    Limited { name: "ssl", variable: "", honoured: &["0", "1", "false", "true"], remedy: VERIFY },
+    Limited { name: "ssl_max_protocol_version", variable: "", honoured: &["tlsv1.3"], remedy: ON_SERVER },
+    Limited {
+        name: "ssl_min_protocol_version",
+        variable: "PGSSLMINPROTOCOLVERSION",
+        honoured: &["tlsv1", "tlsv1.1", "tlsv1.2"],
+        remedy: ON_SERVER,
+    },
+    Limited {
+        name: "sslcertmode",
+        variable: "PGSSLCERTMODE",
+        honoured: &["allow"],
+        remedy: "remove it, because a certificate is sent only with `sslcert`",
+    },
+    Limited { name: "sslcrl", variable: "PGSSLCRL", honoured: &[], remedy: REVOKED },
+    Limited { name: "sslcrldir", variable: "PGSSLCRLDIR", honoured: &[], remedy: REVOKED },
+    Limited {
+        name: "sslnegotiation",
+        variable: "",
+        honoured: &["postgres"],
+        remedy: "remove it, because every server also accepts the usual handshake",
+    },
+    Limited {
+        name: "sslpassword",
+        variable: "",
+        honoured: &[],
+        remedy: "remove the passphrase from the key with `openssl pkey -in FILE`",
+    },
+    Limited {
+        name: "sslsni",
+        variable: "",
+        honoured: &["1"],
+        remedy: "remove it, and write an address instead of the host's name",
+    },
+    Limited {
+        name: "target_session_attrs",
+        variable: "PGTARGETSESSIONATTRS",
+        honoured: &["any", "primary", "read-write"],
+        remedy: "write read-write, because locks need the primary",
+    },
 ];
 
 /// The names of all known parameters.
 pub fn parameter_names() -> impl Iterator<Item = &'static str> {
-    HONOURED.split(' ').chain(WITHOUT_EFFECT.split(' ')).chain(LIMITED.iter().map(|(name, ..)| *name))
+    HONOURED.split(' ').chain(WITHOUT_EFFECT.split(' ')).chain(LIMITED.iter().map(|limited| limited.name))
 }
 
 /// What to do instead, if this value of a parameter cannot be honoured.
 #[must_use]
 pub fn remedy_if_unsupported(name: &str, value: &str) -> Option<&'static str> {
-    let (_, _, honoured, instead) = LIMITED.iter().find(|(known, ..)| *known == name)?;
-    (!value.is_empty() && !honoured.contains(&&*value.trim().to_ascii_lowercase())).then_some(instead)
+    let Limited { honoured, remedy, .. } = LIMITED.iter().find(|limited| limited.name == name)?;
+    (!value.is_empty() && !honoured.contains(&&*value.trim().to_ascii_lowercase())).then_some(remedy)
 }
 
 /// Warns of unsupported settings. They are not errors, because other clients may share the URL and the variables.
 pub(super) fn warn(parameters: &Parameters) {
-    for (name, variable, ..) in LIMITED {
+    for Limited { name, variable, .. } in LIMITED {
         if let Some(instead) = parameters.value(name, variable).and_then(|value| remedy_if_unsupported(name, &value)) {
             let source = if parameters.written(name).is_some() { name } else { variable };
             tracing::warn!("this value of {source} is not supported, and has no effect on the locks; {instead}");

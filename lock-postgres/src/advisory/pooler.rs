@@ -20,15 +20,25 @@ const PROCESS: &str = "/* hasp pooler */ SELECT pg_backend_pid()";
 /// turn.
 const TURNS: [usize; 12] = [0, 0, 1, 1, 0, 0, 1, 1, 0, 0, 1, 1];
 
+/// One of the two connections.
+struct Probe {
+    session: Session,
+    /// The server process that gave its first answer.
+    first_process: Option<i32>,
+}
+
 /// Whether the server process of `first` changes, or also serves a second connection.
 pub(super) async fn shares_sessions(locks: &SessionLocks, mut first: Session) -> Result<bool, Failure> {
     if first.ask(IS_DIRECT).await? {
         return Ok(false);
     }
-    let (mut sessions, mut processes) = ([first, locks.open().await?], [None; 2]);
+    let mut probes = [first, locks.open().await?].map(|session| Probe { session, first_process: None });
     for turn in TURNS {
-        let process: i32 = sessions[turn].run(PROCESS).await?.first().ok_or(sqlx::Error::RowNotFound)?.try_get(0)?;
-        if *processes[turn].get_or_insert(process) != process || processes[0] == processes[1] {
+        let probe = &mut probes[turn];
+        let process: i32 = probe.session.run(PROCESS).await?.first().ok_or(sqlx::Error::RowNotFound)?.try_get(0)?;
+        let has_changed = *probe.first_process.get_or_insert(process) != process;
+        let is_shared = probes.iter().all(|probe| probe.first_process == Some(process));
+        if has_changed || is_shared {
             return Ok(true);
         }
     }

@@ -9,18 +9,7 @@ use lock_core::{Advice, Effect, ErrorKind, Remedy};
 use sqlx::Error as SqlError;
 
 use super::convert::source_file;
-
-/// The SQLSTATE that `hasp_fence` raises if the lock is lost. PostgreSQL does not use the class HL.
-pub(crate) const FENCE_LOST: &str = "HL001";
-
-/// The SQLSTATE of a migration that refuses to create a second set of tables.
-const SECOND_SET: &str = "HL002";
-
-/// The SQLSTATE of a broken protocol. PgBouncer also gives it to all errors of its own.
-pub(crate) const PROTOCOL: &str = "08P01";
-
-/// The SQLSTATE of an internal error. The proxies of Neon and Supabase also give it to errors of their own.
-pub(super) const INTERNAL: &str = "XX000";
+use super::sqlstate;
 
 /// The server's answer to SQL text with a zero byte in it.
 const ZERO_BYTE: &str = "invalid message format";
@@ -200,11 +189,17 @@ fn diagnose_io(error: &io::Error) -> Diagnosis {
 
 fn remedy_if_full(code: &str, message: &str) -> Option<&'static str> {
     match code {
-        "53100" | "53200" | "53400" => Some("free disk space or memory on the server"),
-        "54000" if message.contains("wraparound") => Some("run VACUUM in the database that the message names"),
-        "54000" if message.contains("multixact") => Some("run VACUUM in all databases"),
-        "54000" if message.contains("NOTIFY") => Some("end the long transaction of a session that has run LISTEN"),
-        "54000" => Some("the server has reached a limit, so see its log (it may need VACUUM)"),
+        sqlstate::DISK_FULL | sqlstate::OUT_OF_MEMORY | sqlstate::CONFIGURATION_LIMIT_EXCEEDED => {
+            Some("free disk space or memory on the server")
+        }
+        sqlstate::PROGRAM_LIMIT_EXCEEDED if message.contains("wraparound") => {
+            Some("run VACUUM in the database that the message names")
+        }
+        sqlstate::PROGRAM_LIMIT_EXCEEDED if message.contains("multixact") => Some("run VACUUM in all databases"),
+        sqlstate::PROGRAM_LIMIT_EXCEEDED if message.contains("NOTIFY") => {
+            Some("end the long transaction of a session that has run LISTEN")
+        }
+        sqlstate::PROGRAM_LIMIT_EXCEEDED => Some("the server has reached a limit, so see its log (it may need VACUUM)"),
         _ => None,
     }
 }
@@ -216,85 +211,105 @@ fn diagnose_code(code: &str, message: &str, file: Option<&str>) -> (ErrorKind, E
     // A pooler that forwards the refusal of a login leaves the file out.
     let is_from = |name, words| file.map_or_else(|| message.contains(words), |file| file == name);
     let (kind, remedy) = match code {
-        FENCE_LOST => (Lost, "roll the transaction back, and start again under a new guard".into()),
-        SECOND_SET => {
+        sqlstate::FENCE_LOST => (Lost, "roll the transaction back, and start again under a new guard".into()),
+        sqlstate::SECOND_SET_OF_TABLES => {
             let remedy = "name that schema to share the locks, or another one to keep them apart \
                           ({`LeaseOptions::with_schema`})";
             (Rejected, Advice::about(Remedy::Schema, remedy))
         }
-        "25P03" | "25P04" => {
+        sqlstate::IDLE_IN_TRANSACTION_SESSION_TIMEOUT | sqlstate::TRANSACTION_TIMEOUT => {
             return (
                 Lost,
                 Effect::None,
                 "the transaction was idle for longer than the lease, and nothing was written".into(),
             );
         }
-        "25006" => (Unavailable, "it is a replica or read-only, so connect to the primary".into()),
+        sqlstate::READ_ONLY_SQL_TRANSACTION => {
+            (Unavailable, "it is a replica or read-only, so connect to the primary".into())
+        }
         // A replica cannot read the table of the waiters, because that table is unlogged.
-        "0A000" if is_from("plancat.c", "during recovery") => {
+        sqlstate::FEATURE_NOT_SUPPORTED if is_from("plancat.c", "during recovery") => {
             (Unavailable, "it is a replica, so connect to the primary".into())
         }
         // The words of RDS Proxy.
-        "0A000" if message.contains("command-line options") => (InvalidInput, REFUSED_OPTIONS),
+        sqlstate::FEATURE_NOT_SUPPORTED if message.contains("command-line options") => (InvalidInput, REFUSED_OPTIONS),
         // The only warning that counts as an error: the wait for a synchronous replica was cancelled.
-        "01000" => {
+        sqlstate::WARNING => {
             return (Unavailable, Effect::Unknown, "a failover may lose this change, so check the replicas".into());
         }
-        "57P01" | "57P02" | "57P04" | "57P05" => {
+        sqlstate::ADMIN_SHUTDOWN
+        | sqlstate::CRASH_SHUTDOWN
+        | sqlstate::DATABASE_DROPPED
+        | sqlstate::IDLE_SESSION_TIMEOUT => {
             return (
                 Unavailable,
                 Effect::Unknown,
                 "the server or an operator ended the connection, so try again".into(),
             );
         }
-        "57P03" => (Unavailable, "it is starting or stopping, so try again later".into()),
-        "57014" => (Unavailable, "the statement took too long or was cancelled, so check the server's load".into()),
-        "55P03" => {
+        sqlstate::CANNOT_CONNECT_NOW => (Unavailable, "it is starting or stopping, so try again later".into()),
+        sqlstate::QUERY_CANCELED => {
+            (Unavailable, "the statement took too long or was cancelled, so check the server's load".into())
+        }
+        sqlstate::LOCK_NOT_AVAILABLE => {
             let advice = "another transaction has locked our tables (see pg_locks) or waits for a synchronous replica, \
                           or the key is overloaded";
             (Unavailable, advice.into())
         }
-        "40001" | "40P01" => (Unavailable, "it conflicted with another transaction, so try again".into()),
-        "53300" => {
+        sqlstate::SERIALIZATION_FAILURE | sqlstate::DEADLOCK_DETECTED => {
+            (Unavailable, "it conflicted with another transaction, so try again".into())
+        }
+        sqlstate::TOO_MANY_CONNECTIONS => {
             let advice = "raise max_connections, or use fewer connections{ (`LeaseOptions::with_connections`; \
                           `Advisory` needs one for each lock)}";
             (Unavailable, Advice::about(Remedy::Code, advice))
         }
-        "55000" if is_from("postinit.c", "accepting connections") => {
+        sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE if is_from("postinit.c", "accepting connections") => {
             (Unavailable, "try again later, or check the database's ALLOW_CONNECTIONS setting".into())
         }
-        "42704" | "22023" if is_from("guc.c", "parameter") => (InvalidInput, "correct the `options` in the URL".into()),
-        "3F000" => {
+        sqlstate::UNDEFINED_OBJECT | sqlstate::INVALID_PARAMETER_VALUE if is_from("guc.c", "parameter") => {
+            (InvalidInput, "correct the `options` in the URL".into())
+        }
+        sqlstate::INVALID_SCHEMA_NAME => {
             (Rejected, Advice::about(Remedy::Schema, "create this schema, or correct {`LeaseOptions::with_schema`}"))
         }
-        "42P01" | "42883" | "42703" => {
+        sqlstate::UNDEFINED_TABLE | sqlstate::UNDEFINED_FUNCTION | sqlstate::UNDEFINED_COLUMN => {
             let advice =
                 "create or update the tables and functions with {`Lease::migrate`}, and check prefix and schema";
             (Rejected, Advice::about(Remedy::Migration, advice))
         }
-        "42501" if message.contains("must be owner") => {
+        sqlstate::INSUFFICIENT_PRIVILEGE if message.contains("must be owner") => {
             (Rejected, Advice::about(Remedy::Migration, "run {`Lease::migrate`} as the user that created the tables"))
         }
-        "42501" if is_from("postinit.c", "for database") => (Rejected, "grant the user CONNECT on the database".into()),
-        "42501" => (
+        sqlstate::INSUFFICIENT_PRIVILEGE if is_from("postinit.c", "for database") => {
+            (Rejected, "grant the user CONNECT on the database".into())
+        }
+        sqlstate::INSUFFICIENT_PRIVILEGE => (
             Rejected,
             "grant the user this permission (locks need SELECT, INSERT, UPDATE and DELETE on the tables)".into(),
         ),
-        "28000" | PROTOCOL if REFUSED_CERTIFICATE.iter().any(|words| message.contains(words)) => {
+        sqlstate::INVALID_AUTHORIZATION_SPECIFICATION | sqlstate::PROTOCOL_VIOLATION
+            if REFUSED_CERTIFICATE.iter().any(|words| message.contains(words)) =>
+        {
             (Rejected, Advice::about(Remedy::Certificate, "check the user, and the certificate in `sslcert`"))
         }
-        "28P01" | "28000" => (Rejected, WRONG_LOGIN),
-        "3D000" => (Rejected, WRONG_DATABASE.into()),
-        "25P02" => (InvalidInput, "an earlier statement of this transaction has failed, so roll it back".into()),
-        "22P05" | "22021" => {
+        sqlstate::INVALID_PASSWORD | sqlstate::INVALID_AUTHORIZATION_SPECIFICATION => (Rejected, WRONG_LOGIN),
+        sqlstate::INVALID_CATALOG_NAME => (Rejected, WRONG_DATABASE.into()),
+        sqlstate::IN_FAILED_SQL_TRANSACTION => {
+            (InvalidInput, "an earlier statement of this transaction has failed, so roll it back".into())
+        }
+        sqlstate::UNTRANSLATABLE_CHARACTER | sqlstate::CHARACTER_NOT_IN_REPERTOIRE => {
             (InvalidInput, "use a database in UTF-8, or names and labels that its encoding can represent".into())
         }
-        PROTOCOL if is_from("pqformat.c", ZERO_BYTE) => (InvalidInput, "use a label without zero bytes".into()),
-        PROTOCOL | INTERNAL => return diagnose_pooler(message),
-        "26000" | "42P05" => {
+        sqlstate::PROTOCOL_VIOLATION if is_from("pqformat.c", ZERO_BYTE) => {
+            (InvalidInput, "use a label without zero bytes".into())
+        }
+        sqlstate::PROTOCOL_VIOLATION | sqlstate::INTERNAL_ERROR => return diagnose_pooler(message),
+        sqlstate::INVALID_SQL_STATEMENT_NAME | sqlstate::DUPLICATE_PREPARED_STATEMENT => {
             let advice = "a pooler is in front of the server, so use {`LeaseOptions::with_pooler(true)`}";
             (Unsupported, Advice::about(Remedy::Pooler, advice))
         }
+        // The first two characters are the class: connection, operator intervention, system error, and resources.
         _ => match code.get(..2).unwrap_or_default() {
             "08" | "57" | "58" => return (Unavailable, Effect::Unknown, "check the server's log".into()),
             "53" => (Unavailable, "the server lacks a resource, so see its log".into()),

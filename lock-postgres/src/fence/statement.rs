@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use lock_core::{Effect, Error, ErrorKind, LockGuard, Mode, Result};
 
-use crate::error::FENCE_LOST;
+use crate::error::sqlstate;
 use crate::wire::names::Names;
 use crate::wire::row::id;
 use crate::wire::value::literal;
@@ -12,7 +12,10 @@ use crate::wire::value::literal;
 pub(crate) const NAME: &str = "postgres-lease";
 
 /// How long after the deadline a stopped client's fenced transaction may delay the next holder.
-const GRACE: Duration = Duration::from_secs(1);
+const TIMEOUT_MARGIN: Duration = Duration::from_secs(1);
+
+/// Turns a timeout of the fence off.
+const NO_TIMEOUT: i32 = 0;
 
 /// No grant has this token.
 const NO_TOKEN: i64 = -1;
@@ -66,7 +69,7 @@ pub struct FenceStatement {
 
 impl FenceStatement {
     /// The SQLSTATE with which the server refuses the fence of a lost lock.
-    pub const LOST: &str = FENCE_LOST;
+    pub const LOST: &str = sqlstate::FENCE_LOST;
 
     /// Returns the fence of `guard`, without a request. Create a new fence for each transaction, because its timeouts
     /// depend on the remaining lease. If the guard knows that its lock is lost, the server always refuses the
@@ -79,11 +82,12 @@ impl FenceStatement {
     pub fn new(guard: &LockGuard) -> Result<Self> {
         let grant = guard.grant();
         let refusal = |kind, message| Error::new(kind, Effect::None, NAME, "fence", message).with_key(guard.key());
-        let holder = grant.state.clone().and_then(|state| match state.downcast::<GroupFence>() {
+        // A hold fences the row of its group, which has the group's claim.
+        let function_and_claim = grant.state.clone().and_then(|state| match state.downcast::<GroupFence>() {
             Ok(hold) => Some((Arc::clone(&hold.function), hold.group.clone())),
             Err(state) => Some((state.downcast().ok()?, id(&grant.claim))),
         });
-        let Some(((function, claim), token)) = holder.zip(grant.fencing_token) else {
+        let Some(((function, claim), token)) = function_and_claim.zip(grant.fencing_token) else {
             let message = "this lock is not in the database; acquire it with `lock_postgres::Lease`";
             return Err(refusal(ErrorKind::InvalidInput, message));
         };
@@ -93,11 +97,11 @@ impl FenceStatement {
         }
         let token = if guard.is_held() { i64::try_from(token.value()).unwrap_or(NO_TOKEN) } else { NO_TOKEN };
         // The server accepts timeouts of up to `i32::MAX` milliseconds, which is 24 days.
-        let idle = i32::try_from((guard.remaining() + GRACE).as_millis()).unwrap_or(i32::MAX);
+        let idle_ms = i32::try_from((guard.remaining() + TIMEOUT_MARGIN).as_millis()).unwrap_or(i32::MAX);
         // A renewed lease lasts as long as its holder runs, and so may its transaction.
-        let whole = if grant.claim.lease.is_renewed() { 0 } else { idle };
+        let total_ms = if grant.claim.lease.is_renewed() { NO_TIMEOUT } else { idle_ms };
         let key = grant.claim.key.as_str().to_owned();
-        Ok(Self { function, parameters: [key, claim, token.to_string(), idle.to_string(), whole.to_string()] })
+        Ok(Self { function, parameters: [key, claim, token.to_string(), idle_ms.to_string(), total_ms.to_string()] })
     }
 
     /// One statement with the placeholders `$1`, `$2` and so on. It is the same for all guards of a
@@ -122,8 +126,8 @@ impl FenceStatement {
 
     /// The fence without the check of [`in_transaction`], for a caller that is certain to be in a transaction.
     pub(super) fn call_with_values(&self) -> String {
-        let [key, claim, token, idle, whole] = &self.parameters;
-        self.function.call(&format!("{}, {}, {token}, {idle}, {whole}", literal(key), literal(claim)))
+        let [key, claim, token, idle_ms, total_ms] = &self.parameters;
+        self.function.call(&format!("{}, {}, {token}, {idle_ms}, {total_ms}", literal(key), literal(claim)))
     }
 
     /// Returns whether the server has refused this statement because the lock is lost.

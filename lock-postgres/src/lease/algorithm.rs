@@ -40,7 +40,7 @@ use tokio::time::sleep;
 
 use super::arrivals::{Arrival, Arrivals};
 use super::batch::{Batch, Call};
-use super::blockers::{Blockers, Searches};
+use super::blockers::{Blockers, Cleared, Searches};
 use super::presence::Presence;
 use super::renewals::{BATCH, Extension, Renewals, Renewed, Rows};
 use super::share::{Groups, entry, ignore_missing_function};
@@ -48,10 +48,10 @@ use super::statements::Statements;
 use super::upkeep::Upkeep;
 use super::wake_ups::{Waiter, WakeUps, heartbeat};
 use super::{Lease, NAME};
-use crate::error::{Failure, explain};
+use crate::error::{Failure, explain, sqlstate};
 use crate::fence::{FenceFunction, GroupFence};
 use crate::wire::connections::{Answer, Connections};
-use crate::wire::row::{Reply, id, micros, stored};
+use crate::wire::row::{ANY_TOKEN, NO_TICKET, Reply, id, micros, stored};
 use crate::wire::statement::LOCK_TIMEOUT;
 use crate::wire::value::Value;
 
@@ -64,6 +64,9 @@ const MAX_SEARCHES: u32 = 2;
 /// How soon a waiter retries if the lock is free, but its row is locked or a reader or permit is ahead in the queue. No
 /// notification tells the waiter when either obstacle is gone.
 const BLOCKED_RETRY_DELAY: Duration = Duration::from_millis(250);
+
+/// A waiter takes a free lock with a single request.
+const REQUESTS_TO_ACQUIRE: u8 = 1;
 
 /// The table of the leases, as one client uses it.
 pub(crate) struct Table {
@@ -80,6 +83,28 @@ pub(crate) struct Table {
     pub(super) acquires: Batch,
     pub(super) renewals: Renewals,
     pub(super) releases: Batch,
+}
+
+/// The result of step 1.
+enum Taken {
+    /// The lock is granted, or another claim holds it.
+    Decided(Attempt),
+    /// The lock is free, but was not granted. A transaction may be blocking it.
+    MayBeBlocked,
+}
+
+/// The result of sending a writer's step 1 once.
+enum Sent {
+    Answered(Answer),
+    /// Another transaction is creating the row, and has not committed yet.
+    RowIsUncommitted,
+}
+
+/// The result of step 3 for a lock that is not known to be lost.
+enum Extended {
+    Done(Renewal),
+    /// Another transaction has locked the row, so the lease is unchanged.
+    RowIsLocked,
 }
 
 impl Table {
@@ -118,29 +143,33 @@ impl Table {
         waiter: Option<&Waiter>,
         searches: &Searches<'_>,
     ) -> Result<Attempt> {
-        let mut attempt = self.take(claim, id, waiter, searches.stop).await?;
-        if attempt.is_none() && searches.may_begin() {
+        let mut taken = self.take(claim, id, waiter, searches.stop).await?;
+        if matches!(taken, Taken::MayBeBlocked) && searches.may_begin() {
             for _ in 0..MAX_SEARCHES {
                 let cleared = Box::pin(self.blockers().clear(&claim.key)).await;
-                let (has_gone, blocker) =
+                let Cleared { has_any_ended, still_blocking } =
                     cleared.map_err(|failure| explain(failure, NAME, "acquire").with_key(&claim.key))?;
-                searches.report(blocker.as_ref());
-                if has_gone {
-                    attempt = self.take(claim, id, waiter, searches.stop).await?;
+                searches.report(still_blocking.as_ref());
+                if !has_any_ended {
+                    break;
                 }
-                if !has_gone || attempt.is_some() {
+                taken = self.take(claim, id, waiter, searches.stop).await?;
+                if matches!(taken, Taken::Decided(_)) {
                     break;
                 }
             }
         }
-        if attempt.is_some() {
-            searches.report(None);
+        match taken {
+            Taken::Decided(attempt) => {
+                searches.report(None);
+                Ok(attempt)
+            }
+            Taken::MayBeBlocked => Ok(Attempt::Busy { remaining: Some(BLOCKED_RETRY_DELAY) }),
         }
-        Ok(attempt.unwrap_or(Attempt::Busy { remaining: Some(BLOCKED_RETRY_DELAY) }))
     }
 
-    /// Runs step 1. Returns `None` if the lock is free but was not granted. A transaction may then be blocking it.
-    async fn take(&self, claim: &Claim, id: &str, waiter: Option<&Waiter>, stop: &Stop) -> Result<Option<Attempt>> {
+    /// Runs step 1.
+    async fn take(&self, claim: &Claim, id: &str, waiter: Option<&Waiter>, stop: &Stop) -> Result<Taken> {
         let explain = |failure| explain(failure, NAME, "acquire").with_key(&claim.key);
         let ttl = Lease::GUARANTEES.round_ttl(claim.lease.ttl(), NAME, "acquire");
         let ttl = ttl.map_err(|error| error.with_key(&claim.key))?;
@@ -148,13 +177,14 @@ impl Table {
         loop {
             let ticket = waiter.map(Waiter::ticket);
             let answer = if claim.mode.is_exclusive() {
-                let Some(answer) = self.send_acquire(claim, id, ttl, ticket, retries).await? else {
+                let Sent::Answered(answer) = self.send_acquire(claim, id, ttl, ticket, retries).await? else {
                     let max_wait = self.connections.current_timeout();
-                    if !give_up_at.get_or_insert_with(|| Moment::now().saturating_add(max_wait)).remaining().is_zero() {
+                    let end = give_up_at.get_or_insert_with(|| Moment::now().saturating_add(max_wait));
+                    if !end.remaining().is_zero() {
                         continue;
                     }
                     let failure = Failure::Uncommitted { by: "another transaction".to_owned(), max_wait };
-                    return Err(explain(if is_repeated { Failure::Repeated(Some(failure.into())) } else { failure }));
+                    return Err(explain(if is_repeated { Failure::Repeated(failure.into()) } else { failure }));
                 };
                 answer
             } else {
@@ -163,54 +193,52 @@ impl Table {
             };
             self.presence.note_tables();
             is_repeated |= answer.is_repeated;
-            let reply = answer.rows.first().map_or(Ok(None), Reply::read).map_err(Failure::Request).map_err(explain)?;
-            match reply {
-                Some(Reply::Granted { token, group }) => {
+            match Reply::read(&answer.rows, claim.mode).map_err(Failure::Request).map_err(explain)? {
+                Reply::Granted { token, group } => {
                     let function = Arc::clone(&self.fence);
                     let grant = Grant::new(claim.clone(), answer.sent_at, ttl).with_fencing_token(token);
                     let grant = match group {
                         None => grant.with_state(function),
                         Some(group) => grant.with_state(Arc::new(GroupFence { function, group })),
                     };
-                    return Ok(Some(Attempt::Granted(grant)));
+                    return Ok(Taken::Decided(Attempt::Granted(grant)));
                 }
-                Some(Reply::Held { holder, remaining, entered, may_be_blocked }) => {
+                Reply::Held { holder, remaining, place, may_be_blocked } => {
                     if let Some(token) = holder {
                         stop.report_holder(token);
                     }
-                    let must_retry = waiter
-                        .zip(entered)
-                        .is_some_and(|(waiter, (ticket, is_first))| waiter.listen(ticket) && is_first);
+                    let must_retry =
+                        waiter.zip(place).is_some_and(|(waiter, place)| waiter.listen(place.ticket) && place.is_first);
                     // A concurrent release cannot see our new entry, and wakes nobody if the queue was empty. So try
                     // once more. A listener that is not connected yet wakes the waiter anyway when it connects.
                     if !must_retry {
-                        let remaining = Some(remaining.min(heartbeat(ttl)));
-                        return Ok((!may_be_blocked).then_some(Attempt::Busy { remaining }));
+                        let busy = Attempt::Busy { remaining: Some(remaining.min(heartbeat(ttl))) };
+                        return Ok(if may_be_blocked { Taken::MayBeBlocked } else { Taken::Decided(busy) });
                     }
                 }
                 // The first copy of this request may have arrived before the reader, and may still be granted.
-                Some(Reply::Behind { .. }) if is_repeated => return Err(explain(Failure::Repeated(None))),
-                Some(Reply::Behind { ticket: place }) => {
+                Reply::Behind { .. } if is_repeated => return Err(explain(Failure::ReplyLost)),
+                Reply::Behind { ticket } => {
                     if let Some(waiter) = waiter {
-                        waiter.listen(place);
+                        waiter.listen(ticket);
                     }
                     self.groups().wake_admissible(&claim.key).await;
                     // Let the caller search for a transaction that blocks the earlier waiters too.
-                    return Ok(None);
+                    return Ok(Taken::MayBeBlocked);
                 }
                 // The other transaction may be the first copy of this request, which may still be granted.
-                Some(Reply::Locked) | None if retries == MAX_RETRIES && is_repeated => {
-                    return Err(explain(Failure::Repeated(None)));
+                Reply::Locked | Reply::Changed if retries == MAX_RETRIES && is_repeated => {
+                    return Err(explain(Failure::ReplyLost));
                 }
-                Some(Reply::Locked) | None if retries == MAX_RETRIES => return Ok(None),
-                Some(Reply::Locked) => sleep(Duration::from_millis(u64::from(retries))).await,
-                None => {}
+                Reply::Locked | Reply::Changed if retries == MAX_RETRIES => return Ok(Taken::MayBeBlocked),
+                Reply::Locked => sleep(Duration::from_millis(u64::from(retries))).await,
+                Reply::Changed => {}
             }
             retries += 1;
         }
     }
 
-    /// Returns `None` if another transaction is creating the row.
+    /// `ticket` is `None` if the claim does not wait.
     async fn send_acquire(
         &self,
         claim: &Claim,
@@ -218,20 +246,19 @@ impl Table {
         ttl: Duration,
         ticket: Option<i64>,
         retries: u32,
-    ) -> Result<Option<Answer>> {
+    ) -> Result<Sent> {
+        let (waits, ticket) = (ticket.is_some(), ticket.unwrap_or(NO_TICKET));
         let values = [
             Value::Text(claim.key.as_str()),
             Value::Text(id),
             Value::Integer(micros(ttl)),
             Value::Optional(claim.label.as_deref()),
-            Value::Boolean(ticket.is_some()),
-            Value::Integer(ticket.unwrap_or(0)),
+            Value::Boolean(waits),
+            Value::Integer(ticket),
         ];
         // A batch would skip a claim that is in the queue, or whose row is locked.
-        let answer = if ticket.unwrap_or(0) == 0 && retries == 0 {
-            let call =
-                Call { key: claim.key.clone(), id: id.to_owned(), number: micros(ttl), label: claim.label.clone() };
-            self.acquires.run(&self.connections, &self.statements, call, &values).await
+        let answer = if ticket == NO_TICKET && retries == 0 {
+            self.acquires.run(&self.connections, &self.statements, Call::acquire(claim, id, ttl), &values).await
         } else {
             self.connections.run(&self.statements.acquire, &values).await
         };
@@ -239,11 +266,15 @@ impl Table {
             // A lock timeout has two causes: another client is inserting the same row, or somebody has locked the whole
             // table. A release tells them apart, because it fails only in the second case. It names a dummy claim,
             // because it may be delayed until after the real claim is granted.
-            Err(failure @ Failure::Request(_)) if failure.sqlstate().as_deref() == Some("55P03") => {
-                self.free(&claim.key, &format!("not {id}"), None, "acquire").await?;
-                Ok(None)
+            Err(failure @ Failure::Request(_))
+                if failure.sqlstate().as_deref() == Some(sqlstate::LOCK_NOT_AVAILABLE) =>
+            {
+                self.free(&claim.key, &format!("not {id}"), ANY_TOKEN, "acquire").await?;
+                Ok(Sent::RowIsUncommitted)
             }
-            answer => answer.map(Some).map_err(|failure| explain(failure, NAME, "acquire").with_key(&claim.key)),
+            answer => {
+                answer.map(Sent::Answered).map_err(|failure| explain(failure, NAME, "acquire").with_key(&claim.key))
+            }
         }
     }
 
@@ -252,11 +283,14 @@ impl Table {
             true => self.renew_leases(batch).await,
             false => Box::pin(self.renew_mixed(batch)).await,
         };
-        let locked = |renew: &Renew<'_>| explain(Failure::Locked, NAME, "renew").with_key(&renew.grant.claim.key);
-        renewals.into_iter().zip(batch).map(|(renewal, renew)| renewal?.ok_or_else(|| locked(renew))).collect()
+        let renewals = renewals.into_iter().zip(batch).map(|(extended, renew)| match extended? {
+            Extended::Done(renewal) => Ok(renewal),
+            Extended::RowIsLocked => Err(explain(Failure::Locked, NAME, "renew").with_key(&renew.grant.claim.key)),
+        });
+        renewals.collect()
     }
 
-    async fn renew_leases(&self, batch: &[Renew<'_>]) -> Vec<Result<Option<Renewal>>> {
+    async fn renew_leases(&self, batch: &[Renew<'_>]) -> Vec<Result<Extended>> {
         let mut renewals = Vec::with_capacity(batch.len());
         for some in batch.chunks(BATCH) {
             renewals.extend(self.renew_some(some, Rows::Leases).await);
@@ -265,10 +299,11 @@ impl Table {
     }
 
     /// Renews a batch that contains holds.
-    async fn renew_mixed(&self, batch: &[Renew<'_>]) -> Vec<Result<Option<Renewal>>> {
+    async fn renew_mixed(&self, batch: &[Renew<'_>]) -> Vec<Result<Extended>> {
         let is_exclusive = |renew: &Renew<'_>| renew.grant.claim.mode.is_exclusive();
         let (leases, holds): (Vec<_>, Vec<_>) = batch.iter().copied().partition(is_exclusive);
         let shortest = batch.iter().map(|renew| renew.ttl).min().unwrap_or_default();
+        // A wait for a busy group must end well before any lease, the request timeout and the server's lock timeout.
         let max_wait = (shortest / 10).min(self.connections.request_timeout() / 4).min(LOCK_TIMEOUT / 2);
         let (leases, holds) = tokio::join!(self.renew_leases(&leases), self.renew_holds(&holds, max_wait));
         let (mut leases, mut holds) = (leases.into_iter(), holds.into_iter());
@@ -278,14 +313,17 @@ impl Table {
     /// Renews holds in two passes. The first skips locked rows, because a batch that waited would keep the rows of
     /// other groups locked. But a busy group's row is locked most of the time, so the second pass sends a waiting
     /// request for each skipped group. This delays the whole batch's result, so it stops after `max_wait`.
-    async fn renew_holds(&self, batch: &[Renew<'_>], max_wait: Duration) -> Vec<Result<Option<Renewal>>> {
+    async fn renew_holds(&self, batch: &[Renew<'_>], max_wait: Duration) -> Vec<Result<Extended>> {
         let mut renewals = Vec::with_capacity(batch.len());
         for some in batch.chunks(BATCH) {
             renewals.extend(self.renew_some(some, Rows::Holds).await);
         }
+        // For each skipped group, the places of its holds in `batch` and `renewals`.
         let mut locked: HashMap<&LockKey, Vec<usize>> = HashMap::new();
-        for (place, _) in renewals.iter().enumerate().filter(|(_, renewal)| matches!(renewal, Ok(None))) {
-            locked.entry(&batch[place].grant.claim.key).or_default().push(place);
+        for (place, (renew, renewal)) in batch.iter().zip(&renewals).enumerate() {
+            if matches!(renewal, Ok(Extended::RowIsLocked)) {
+                locked.entry(&renew.grant.claim.key).or_default().push(place);
+            }
         }
         // The map's order is random, so a row that stays locked does not starve the same groups each time.
         let give_up_at = Moment::now().saturating_add(max_wait);
@@ -301,8 +339,8 @@ impl Table {
         renewals
     }
 
-    /// Renews with one statement. `None` means that the row is locked.
-    async fn renew_some(&self, batch: &[Renew<'_>], rows: Rows) -> Vec<Result<Option<Renewal>>> {
+    /// Renews with one statement.
+    async fn renew_some(&self, batch: &[Renew<'_>], rows: Rows) -> Vec<Result<Extended>> {
         let ttls: Vec<_> = batch.iter().map(|renew| Lease::GUARANTEES.round_ttl(renew.ttl, NAME, "renew")).collect();
         let extensions = Vec::from_iter(batch.iter().zip(&ttls).map(|(renew, ttl)| Extension {
             key: renew.grant.claim.key.clone(),
@@ -321,13 +359,13 @@ impl Table {
             }
             answer => answer,
         };
-        self.upkeep.run_if_due(0);
+        self.upkeep.run_if_due();
         let renewals = extensions.iter().zip(ttls).map(|(Extension { key, id, .. }, ttl)| {
             let renewal = || {
                 let (ttl, Renewed { sent_at, answers }) = (ttl?, answer.as_ref().map_err(Clone::clone)?);
                 match answers.get(id).map(String::as_str) {
-                    Some("renewed") => Ok(Some(Renewal::new(*sent_at, ttl))),
-                    Some(_) => Ok(None),
+                    Some("renewed") => Ok(Extended::Done(Renewal::new(*sent_at, ttl))),
+                    Some(_) => Ok(Extended::RowIsLocked),
                     None => Err(Error::new(ErrorKind::Lost, Effect::None, NAME, "renew", "the lock is no longer held")),
                 }
             };
@@ -341,7 +379,8 @@ impl Table {
         if claim.mode.is_exclusive() {
             let answer = self.send_release(&claim.key, &id(claim), grant.fencing_token).await;
             // Report at most one waiter. The queue orders them, so a client steps back only for the first one.
-            grant.report_waiters(answer.as_ref().is_ok_and(has_woken).into(), 1);
+            let waiters = u64::from(answer.as_ref().is_ok_and(has_woken));
+            grant.report_waiters(waiters, REQUESTS_TO_ACQUIRE);
             let released = answer.and_then(|answer| self.read_release(&answer));
             return released.map_err(|failure| explain(failure, NAME, "release").with_key(&claim.key));
         }
@@ -351,9 +390,9 @@ impl Table {
 
     pub(super) async fn abandon(&self, claim: &Claim) -> Result<Undone> {
         if claim.mode.is_exclusive() {
-            self.free(&claim.key, &id(claim), None, "abandon").await?;
+            self.free(&claim.key, &id(claim), ANY_TOKEN, "abandon").await?;
         } else {
-            let released = ignore_missing_function(self.release_hold(claim, None).await);
+            let released = ignore_missing_function(self.release_hold(claim, ANY_TOKEN).await);
             released.map_err(|failure| explain(failure, NAME, "abandon").with_key(&claim.key))?;
         }
         self.leave(claim, "abandon").await?;
@@ -361,7 +400,7 @@ impl Table {
         Ok(Undone::MayStillLand)
     }
 
-    /// Releases the lock if the claim `id` holds it with `token`. `None` matches any token.
+    /// Releases the lock if the claim `id` holds it with `token`, which may be [`ANY_TOKEN`].
     pub(super) async fn free(
         &self,
         key: &LockKey,
@@ -375,9 +414,8 @@ impl Table {
 
     async fn send_release(&self, key: &LockKey, id: &str, token: Option<FencingToken>) -> Result<Answer, Failure> {
         let values = [Value::Text(key.as_str()), Value::Text(id), Value::Integer(stored(token))];
-        if token.is_some() {
-            let call = Call { key: key.clone(), id: id.to_owned(), number: stored(token), label: None };
-            self.releases.run(&self.connections, &self.statements, call, &values).await
+        if let Some(token) = token {
+            self.releases.run(&self.connections, &self.statements, Call::release(key, id, token), &values).await
         } else {
             self.connections.run(&self.statements.release, &values).await
         }
@@ -393,9 +431,9 @@ impl Table {
 
     fn read_release(&self, answer: &Answer) -> Result<Release, Failure> {
         let Some(was_held) = answer.rows.first().map_or(Ok(None), |row| row.try_get("was_held"))? else {
-            return if answer.is_repeated { Err(Failure::Repeated(None)) } else { Ok(Release::NotHeld) };
+            return if answer.is_repeated { Err(Failure::ReplyLost) } else { Ok(Release::NotHeld) };
         };
-        self.upkeep.run_if_due(1);
+        self.upkeep.note_release();
         Ok(if was_held { Release::Released } else { Release::NotHeld })
     }
 

@@ -16,7 +16,7 @@ use super::statements::Statements;
 use super::wake_ups::LONGEST_ENTRY;
 use crate::error::{Failure, explain};
 use crate::wire::connections::{Answer, Connections};
-use crate::wire::row::{id, micros};
+use crate::wire::row::{NO_TICKET, id, micros};
 use crate::wire::value::Value;
 
 /// The most claims in one request. The renewals of the group wait while it runs.
@@ -26,7 +26,7 @@ const BATCH: usize = 100;
 pub(super) struct Arrival {
     pub(super) claim: Claim,
     pub(super) ttl: Duration,
-    /// The ticket in the store's queue, or 0 before the claim has one. `None` if the claim does not wait.
+    /// The ticket in the store's queue, or [`NO_TICKET`] before the claim has one. `None` if the claim does not wait.
     pub(super) ticket: Option<i64>,
 }
 
@@ -75,7 +75,7 @@ impl Arrivals {
         let max_wait = connections.longest_request().saturating_mul(2);
         let answer = match timeout(max_wait, answer).await {
             Ok(Ok(answer)) => answer,
-            Ok(Err(_runtime_has_ended)) => Err(explain(Failure::Repeated(None), NAME, "acquire")),
+            Ok(Err(_runtime_has_ended)) => Err(explain(Failure::ReplyLost, NAME, "acquire")),
             Err(_elapsed) => Err(explain(Failure::Timeout(max_wait), NAME, "acquire")),
         };
         answer.map_err(|error| error.with_key(&key))
@@ -123,7 +123,7 @@ impl Sender {
         let ttls: Vec<_> = arrivals().map(|arrival| micros(arrival.ttl)).collect();
         let labels: Vec<_> = arrivals().map(|arrival| arrival.claim.label.as_deref()).collect();
         let waits: Vec<_> = arrivals().map(|arrival| arrival.ticket.is_some()).collect();
-        let tickets: Vec<_> = arrivals().map(|arrival| arrival.ticket.unwrap_or(0)).collect();
+        let tickets: Vec<_> = arrivals().map(|arrival| arrival.ticket.unwrap_or(NO_TICKET)).collect();
         let sizes: Vec<_> = arrivals().map(|arrival| arrival.claim.mode.stored_size().map_or(0, i64::from)).collect();
         let values = [
             Value::Text(batch[0].arrival.claim.key.as_str()),

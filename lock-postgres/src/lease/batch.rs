@@ -6,14 +6,17 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
+use lock_core::backend::Claim;
 use lock_core::backend::batch::{Batches, Outcome};
-use lock_core::{LockKey, Moment};
+use lock_core::{FencingToken, LockKey, Moment};
 
 use super::statements::Statements;
 use crate::error::{Failure, SharedFailure};
 use crate::wire::client::row::Row;
 use crate::wire::connections::{Answer, Connections, Reservation};
+use crate::wire::row::{micros, stored};
 use crate::wire::value::Value;
 
 /// The batches of one step of the algorithm.
@@ -32,11 +35,24 @@ pub(super) enum Step {
 /// One claim's values in a batch.
 #[derive(Clone)]
 pub(super) struct Call {
-    pub(super) key: LockKey,
-    pub(super) id: String,
-    /// The ttl of an acquisition in microseconds, or the token of a release.
-    pub(super) number: i64,
-    pub(super) label: Option<Arc<str>>,
+    key: LockKey,
+    id: String,
+    /// Only an acquisition sends the ttl and the label.
+    ttl_micros: i64,
+    label: Option<Arc<str>>,
+    /// Only a release sends the token.
+    token: i64,
+}
+
+impl Call {
+    pub(super) fn acquire(claim: &Claim, id: &str, ttl: Duration) -> Self {
+        let (key, label) = (claim.key.clone(), claim.label.clone());
+        Self { key, id: id.to_owned(), ttl_micros: micros(ttl), label, token: 0 }
+    }
+
+    pub(super) fn release(key: &LockKey, id: &str, token: FencingToken) -> Self {
+        Self { key: key.clone(), id: id.to_owned(), ttl_micros: 0, label: None, token: stored(Some(token)) }
+    }
 }
 
 impl Batch {
@@ -76,12 +92,18 @@ async fn send(
 ) -> Vec<Result<Answer, SharedFailure>> {
     let names: Vec<_> = calls.iter().map(|call| call.key.as_str()).collect();
     let ids: Vec<_> = calls.iter().map(|call| &*call.id).collect();
-    let numbers: Vec<_> = calls.iter().map(|call| call.number).collect();
-    let labels: Vec<_> = calls.iter().map(|call| call.label.as_deref()).collect();
-    let values = [Value::Texts(&names), Value::Texts(&ids), Value::Integers(&numbers), Value::Optionals(&labels)];
     let answer = match step {
-        Step::Acquire => connections.run_in(reserved, &statements.acquire_batch, &values).await,
-        Step::Release => connections.run_in(reserved, &statements.release_batch, &values[..3]).await,
+        Step::Acquire => {
+            let ttls: Vec<_> = calls.iter().map(|call| call.ttl_micros).collect();
+            let labels: Vec<_> = calls.iter().map(|call| call.label.as_deref()).collect();
+            let values = [Value::Texts(&names), Value::Texts(&ids), Value::Integers(&ttls), Value::Optionals(&labels)];
+            connections.run_in(reserved, &statements.acquire_batch, &values).await
+        }
+        Step::Release => {
+            let tokens: Vec<_> = calls.iter().map(|call| call.token).collect();
+            let values = [Value::Texts(&names), Value::Texts(&ids), Value::Integers(&tokens)];
+            connections.run_in(reserved, &statements.release_batch, &values).await
+        }
     };
     let answers = match answer {
         Err(failure) if failure.is_refusal() => {

@@ -17,7 +17,7 @@ use lock_core::{FencingToken, LockKey, Moment};
 use tokio::time::sleep;
 
 use super::statements::Statements;
-use crate::error::Failure;
+use crate::error::{Failure, sqlstate};
 use crate::wire::client::row::Row;
 use crate::wire::connections::{Answer, Connections};
 use crate::wire::row::token;
@@ -27,14 +27,12 @@ use crate::wire::value::{Value, literal};
 /// How often a client checks whether a transaction that it has ended is gone.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The first and the longest pause between two checks of a pending transaction.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(250));
+/// The pause between two checks of a pending transaction doubles, within these bounds.
+const FIRST_PAUSE: Duration = Duration::from_millis(2);
+const LONGEST_PAUSE: Duration = Duration::from_millis(250);
 
 /// How often a waiter searches for blockers. A search is costly, because it reads all of `pg_locks`.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The SQLSTATE of a missing permission.
-const PERMISSION_DENIED: &str = "42501";
 
 /// The requests about blockers.
 pub(crate) struct Blockers<'a> {
@@ -42,10 +40,30 @@ pub(crate) struct Blockers<'a> {
     pub(crate) statements: &'a Statements,
 }
 
-/// Limits how often one acquisition searches for blockers, and reports them to the driver.
+/// Limits how often one acquisition searches for blockers, and reports them to `Locks`.
 pub(crate) struct Searches<'a> {
     pub(super) stop: &'a Stop,
     last: Mutex<Option<Moment>>,
+}
+
+/// The result of [`Blockers::clear`].
+pub(crate) struct Cleared {
+    /// Whether a transaction has ended, so that another attempt may succeed.
+    pub(crate) has_any_ended: bool,
+    pub(crate) still_blocking: Option<Blocker>,
+}
+
+/// The result of [`Blockers::await_pending`].
+struct Settled {
+    has_waited: bool,
+    /// None of these is pending.
+    blockers: Vec<Blocker>,
+}
+
+/// The pending transaction for which a client waits.
+struct Awaited {
+    xid: String,
+    give_up_at: Moment,
 }
 
 /// A row of `blockers.sql`.
@@ -68,7 +86,7 @@ pub(crate) struct Blocker {
 
 impl Blockers<'_> {
     pub(crate) async fn of(&self, key: &LockKey) -> Result<Vec<Blocker>, Failure> {
-        Ok(self.await_pending(key).await?.1)
+        Ok(self.await_pending(key).await?.blockers)
     }
 
     pub(crate) async fn with_prefix(&self, prefix: &str) -> Result<Vec<Blocker>, Failure> {
@@ -77,38 +95,45 @@ impl Blockers<'_> {
         Ok(found)
     }
 
-    /// Waits for a pending transaction, and ends stalled transactions if this user has permission. Returns whether any
-    /// transaction has ended, and a transaction that still blocks the lock.
-    pub(crate) async fn clear(&self, key: &LockKey) -> Result<(bool, Option<Blocker>), Failure> {
-        let (has_waited, blockers) = match self.await_pending(key).await {
+    /// Waits for a pending transaction, and ends stalled transactions if this user has permission.
+    pub(crate) async fn clear(&self, key: &LockKey) -> Result<Cleared, Failure> {
+        let Settled { has_waited, blockers } = match self.await_pending(key).await {
             // The user may not read the system views. This fallback needs none, but briefly locks the row itself.
             Err(failure) if failure.is_refusal() => {
                 self.connections.run(&self.statements.await_writers, &[Value::Text(key.as_str())]).await?;
-                return Ok((false, None));
+                return Ok(Cleared { has_any_ended: false, still_blocking: None });
             }
             found => found?,
         };
         let ended = self.end(key, blockers.iter().filter(|blocker| blocker.is_stalled)).await?;
-        Ok((has_waited || !ended.is_empty(), blockers.into_iter().find(|blocker| !ended.contains(&blocker.xid))))
+        let still_blocking = blockers.into_iter().find(|blocker| !ended.contains(&blocker.xid));
+        Ok(Cleared { has_any_ended: has_waited || !ended.is_empty(), still_blocking })
     }
 
-    /// If all blockers are pending, waits for the first. Returns whether it waited, and those that are not pending.
-    async fn await_pending(&self, key: &LockKey) -> Result<(bool, Vec<Blocker>), Failure> {
+    /// If all blockers are pending, waits for the first.
+    async fn await_pending(&self, key: &LockKey) -> Result<Settled, Failure> {
         let max_wait = self.connections.current_timeout();
-        let (mut pause, mut awaited) = (PAUSES.0, None);
+        let (mut pause, mut awaited) = (FIRST_PAUSE, None::<Awaited>);
         loop {
             let (asked_at, mut found) = (Moment::now(), self.find(&self.statements.blockers, key.as_str()).await?);
-            let pending = found.iter().find(|one| awaited.as_ref().is_none_or(|(xid, _)| one.xid == *xid));
-            let Some(pending) = pending.filter(|_| found.iter().all(|one| one.is_pending)) else {
-                found.retain(|one| !one.is_pending);
-                return Ok((awaited.is_some(), found));
+            let pending = match &awaited {
+                Some(awaited) => found.iter().find(|one| one.xid == awaited.xid),
+                None => found.first(),
             };
-            let (_, end) = awaited.get_or_insert_with(|| (pending.xid.clone(), Moment::now().saturating_add(max_wait)));
-            if asked_at >= *end {
+            let are_all_pending = found.iter().all(|one| one.is_pending);
+            let Some(pending) = pending.filter(|_| are_all_pending) else {
+                found.retain(|one| !one.is_pending);
+                return Ok(Settled { has_waited: awaited.is_some(), blockers: found });
+            };
+            let Awaited { give_up_at, .. } = awaited.get_or_insert_with(|| Awaited {
+                xid: pending.xid.clone(),
+                give_up_at: Moment::now().saturating_add(max_wait),
+            });
+            if asked_at >= *give_up_at {
                 return Err(Failure::Uncommitted { by: pending.to_string(), max_wait });
             }
-            sleep(pause.min(end.remaining())).await;
-            pause = PAUSES.1.min(pause * 2);
+            sleep(pause.min(give_up_at.remaining())).await;
+            pause = LONGEST_PAUSE.min(pause * 2);
         }
     }
 
@@ -132,8 +157,9 @@ impl Blockers<'_> {
         let mut ending = Vec::new();
         for blocker in blockers {
             match self.connections.run(&self.statements.end, &[Value::Text(&blocker.xid)]).await {
-                Err(failure) if failure.sqlstate().as_deref() == Some(PERMISSION_DENIED) => {}
+                Err(failure) if failure.sqlstate().as_deref() == Some(sqlstate::INSUFFICIENT_PRIVILEGE) => {}
                 Err(failure) => return Err(failure),
+                // A prepared transaction has no process that could have been ended.
                 Ok(_) if blocker.pid.is_none() => {}
                 Ok(_) => {
                     tracing::warn!(

@@ -136,7 +136,7 @@ fn share_functions(reply: &str) -> [String; 7] {
         function(name, &format!("(callers_table regclass, {parameters}) RETURNS {result}"), body)
     };
     // These functions need no `search_path` of their own, because the request functions that call them have set it.
-    let step = |name, signature, body| row(name, signature, false, body);
+    let step = |name, signature, body| row(name, signature, SearchPath::OfCaller, body);
     [
         request(
             "hasp_share_acquire",
@@ -183,10 +183,21 @@ END
 fn function(name: &str, signature: &str, body: &str) -> String {
     // A function normally uses the tables of its own schema. But a schema with an older migration lacks these two, and
     // its client may find them in a later schema of its `search_path`. So they must use the caller's tables.
-    row(name, signature, ![ACQUIRE_FUNCTION, RELEASE_FUNCTION].contains(&name), body)
+    let path =
+        if [ACQUIRE_FUNCTION, RELEASE_FUNCTION].contains(&name) { SearchPath::OfCaller } else { SearchPath::Own };
+    row(name, signature, path, body)
+}
+
+/// Where a function looks for the tables.
+#[derive(Clone, Copy)]
+enum SearchPath {
+    /// In the function's own schema.
+    Own,
+    OfCaller,
 }
 
 /// A row of the list in `functions.sql`.
-fn row(name: &str, signature: &str, keeps_path: bool, body: &str) -> String {
+fn row(name: &str, signature: &str, path: SearchPath, body: &str) -> String {
+    let keeps_path = matches!(path, SearchPath::Own);
     format!("('{name}', '{signature}', {keeps_path}, $function$\n{body}$function$)")
 }

@@ -8,6 +8,7 @@ use lock_core::{Error, ErrorKind};
 use sqlx::error::DatabaseError;
 
 use super::statements::Statements;
+use crate::error::sqlstate;
 use crate::wire::connections::Connections;
 use crate::wire::value::Value;
 
@@ -51,9 +52,12 @@ impl Presence {
     }
 }
 
-/// Whether a request has failed because a table (42P01) or its schema (3F000) is missing or hidden.
+/// Whether a request has failed because a table or its schema is missing or hidden.
 fn lacks_tables(error: &Error) -> bool {
     let refusal = error.source().and_then(|source| source.downcast_ref::<sqlx::Error>()?.as_database_error());
     error.kind() == ErrorKind::Rejected
-        && matches!(refusal.and_then(DatabaseError::code).as_deref(), Some("42P01" | "3F000"))
+        && matches!(
+            refusal.and_then(DatabaseError::code).as_deref(),
+            Some(sqlstate::UNDEFINED_TABLE | sqlstate::INVALID_SCHEMA_NAME)
+        )
 }

@@ -25,8 +25,16 @@ const USUAL_BATCH: usize = 256;
 /// [`Batches`] measures calls in bytes, and a batch is full at this size. So we scale the number of leases to it.
 const BATCH_BYTES: usize = 64 * 1024;
 
-/// The result is `None` for a call that was left out of its batch, and must be sent alone.
-type Collected = Batches<Vec<Vec<Extension>>, Option<Result<Renewed, SharedFailure>>>;
+/// Each call brings the extensions of its own leases.
+type Collected = Batches<Vec<Vec<Extension>>, Merged>;
+
+/// What has become of a call in a merged statement.
+#[derive(Clone)]
+enum Merged {
+    Sent(Result<Renewed, SharedFailure>),
+    /// The call must be sent alone.
+    LeftOut,
+}
 
 /// The renewals of one client.
 #[derive(Default)]
@@ -79,15 +87,18 @@ impl Renewals {
             Rows::Holds => self.of_holds.enter(),
             Rows::BusyGroup { .. } => return request.send(extensions, connections.reserve_for_renewal().await?).await,
         };
-        let size = extensions.len() * BATCH_BYTES / connections.grown_timeout().map_or(USUAL_BATCH, |_| BATCH);
+        let max_leases = if connections.grown_timeout().is_some() { BATCH } else { USUAL_BATCH };
+        let size = extensions.len() * BATCH_BYTES / max_leases;
         let send = |calls, reserved| request.clone().send_together(calls, reserved);
         match running
             .in_turn(size, |calls| calls.push(extensions.to_vec()), reserve_in_time(connections, deadline), send)
             .await?
         {
             Outcome::Alone(reserved) => request.send(extensions, reserved).await,
-            Outcome::Answered(Some(renewed)) => renewed.map_err(Failure::Shared),
-            Outcome::Answered(None) => request.send(extensions, connections.reserve_for_renewal().await?).await,
+            Outcome::Answered(Merged::Sent(renewed)) => renewed.map_err(Failure::Shared),
+            Outcome::Answered(Merged::LeftOut) => {
+                request.send(extensions, connections.reserve_for_renewal().await?).await
+            }
         }
     }
 }
@@ -99,7 +110,7 @@ async fn reserve_in_time(connections: &Connections, deadline: Option<Moment>) ->
     let spare = connections.grown_timeout().zip(deadline).map(|(grown, end)| end.remaining().saturating_sub(grown / 2));
     // The pool offers its suspect connections only after one request timeout.
     let max_wait = spare.unwrap_or(Duration::MAX).max(connections.request_timeout().saturating_mul(2));
-    timeout(max_wait, connections.reserve_for_renewal()).await.unwrap_or(Err(Failure::AllInUse(1)))
+    timeout(max_wait, connections.reserve_for_renewal()).await.unwrap_or(Err(Failure::AllInUse { connections: 1 }))
 }
 
 #[derive(Clone)]
@@ -112,11 +123,7 @@ struct Request {
 impl Request {
     /// Sends the calls in one statement, but leaves out a call that repeats a claim of an earlier call. The statement
     /// would apply only one of the two ttls, and its answer would not say which.
-    async fn send_together(
-        self,
-        calls: Vec<Vec<Extension>>,
-        reserved: Reservation,
-    ) -> Vec<Option<Result<Renewed, SharedFailure>>> {
+    async fn send_together(self, calls: Vec<Vec<Extension>>, reserved: Reservation) -> Vec<Merged> {
         let (mut ids, mut extensions, mut are_sent) = (HashSet::new(), Vec::new(), Vec::new());
         for call in calls {
             let is_distinct = call.iter().all(|one| !ids.contains(&one.id));
@@ -127,10 +134,14 @@ impl Request {
             }
         }
         let renewed = self.send(&extensions, reserved).await.map_err(SharedFailure::from);
-        are_sent.into_iter().map(|is_sent| is_sent.then(|| renewed.clone())).collect()
+        are_sent
+            .into_iter()
+            .map(|is_sent| if is_sent { Merged::Sent(renewed.clone()) } else { Merged::LeftOut })
+            .collect()
     }
 
     async fn send(&self, extensions: &[Extension], reserved: Reservation) -> Result<Renewed, Failure> {
+        // Only the statements for holds have a parameter for how long they wait for a locked row.
         let (statement, max_wait_ms) = match self.rows {
             Rows::Leases => (&self.statements.renew, None),
             Rows::Holds => (&self.statements.share.renew, Some(0)),

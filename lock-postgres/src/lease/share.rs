@@ -41,10 +41,9 @@ use lock_core::backend::Claim;
 use lock_core::{FencingToken, LockKey};
 
 use super::statements::Statements;
-use crate::error::Failure;
+use crate::error::{Failure, sqlstate};
 use crate::wire::connections::{Answer, Connections};
 use crate::wire::row::{id, stored};
-use crate::wire::statement::NO_FUNCTION;
 use crate::wire::value::Value;
 
 /// Whether the claim in a lock's row belongs to a group.
@@ -60,7 +59,7 @@ pub(super) fn entry(claim: &Claim) -> String {
 /// An undo succeeds even if the functions are missing, because then the claim cannot have written anything.
 pub(super) fn ignore_missing_function<T>(answer: Result<T, Failure>) -> Result<(), Failure> {
     match answer {
-        Err(failure) if failure.sqlstate().as_deref() != Some(NO_FUNCTION) => Err(failure),
+        Err(failure) if failure.sqlstate().as_deref() != Some(sqlstate::UNDEFINED_FUNCTION) => Err(failure),
         _ => Ok(()),
     }
 }

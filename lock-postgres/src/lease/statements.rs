@@ -53,6 +53,7 @@ pub(crate) struct ShareStatements {
 impl Statements {
     /// The lab rewrites statements with `change`. A rewritten statement is never replaced by its stored function.
     pub(crate) fn new(names: &Names, mut change: impl FnMut(&str) -> String) -> Self {
+        // `name` labels the statement in logs. `function` is its stored function for a pooler, if it has one.
         let mut statement = |name: &str, function: Option<&str>, sql: &str| {
             let original = format!("/* hasp {name} */ {sql}");
             let template = change(&original);

@@ -1,7 +1,7 @@
 //! Keeps the table small: deletes old rows, and warns of a long transaction that stops VACUUM from freeing space.
 
 use std::ops::RangeInclusive;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use lock_core::Moment;
@@ -27,13 +27,19 @@ pub(crate) struct Upkeep {
     connections: Arc<Connections>,
     statements: Arc<Statements>,
     pub(crate) retention: Duration,
-    /// When the last periodic upkeep began, and how many locks were released since the last sweep.
-    last: Mutex<(Moment, i64)>,
+    schedule: Mutex<Schedule>,
+}
+
+#[derive(Debug)]
+struct Schedule {
+    last_periodic_run: Moment,
+    releases_since_sweep: i64,
 }
 
 impl Upkeep {
     pub(crate) fn new(connections: Arc<Connections>, statements: Arc<Statements>, retention: Duration) -> Arc<Self> {
-        Arc::new(Self { connections, statements, retention, last: Mutex::new((Moment::now(), 0)) })
+        let schedule = Mutex::new(Schedule { last_periodic_run: Moment::now(), releases_since_sweep: 0 });
+        Arc::new(Self { connections, statements, retention, schedule })
     }
 
     /// Deletes one batch of old rows when a client connects, because a short program exits before any later sweep.
@@ -43,16 +49,31 @@ impl Upkeep {
         }
     }
 
-    /// Counts the `released` locks, and starts the upkeep if it is due. It runs in the background, and delays no lock.
-    pub(crate) fn run_if_due(self: &Arc<Self>, released: i64) {
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        let (began, releases) = &mut *last;
-        *releases += released;
-        let is_time = Moment::now().saturating_duration_since(*began) >= INTERVAL;
-        if !is_time && *releases < BATCH / 2 {
+    /// Counts a release, and starts the upkeep if it is due.
+    pub(crate) fn note_release(self: &Arc<Self>) {
+        let mut schedule = self.schedule();
+        schedule.releases_since_sweep += 1;
+        self.spawn_if_due(&mut schedule);
+    }
+
+    /// Starts the upkeep if it is due. It runs in the background, and delays no lock.
+    pub(crate) fn run_if_due(self: &Arc<Self>) {
+        self.spawn_if_due(&mut self.schedule());
+    }
+
+    fn schedule(&self) -> MutexGuard<'_, Schedule> {
+        self.schedule.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn spawn_if_due(self: &Arc<Self>, schedule: &mut Schedule) {
+        let is_time = Moment::now().saturating_duration_since(schedule.last_periodic_run) >= INTERVAL;
+        if !is_time && schedule.releases_since_sweep < BATCH / 2 {
             return;
         }
-        *last = (if is_time { Moment::now() } else { *began }, 0);
+        schedule.releases_since_sweep = 0;
+        if is_time {
+            schedule.last_periodic_run = Moment::now();
+        }
         let upkeep = Arc::clone(self);
         tokio::spawn(async move {
             let ran = if is_time { upkeep.run().await } else { upkeep.sweep().await.map(drop) };

@@ -17,6 +17,7 @@ use super::NAME;
 use crate::error::{Failure, explain};
 use crate::wire::client::Client;
 use crate::wire::login::Profile;
+use crate::wire::row::NO_TICKET;
 use crate::wire::server::{Server, Timeouts};
 
 /// How long the connection is kept without a waiter, because a client that competes for a lock soon waits again.
@@ -31,7 +32,7 @@ const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 pub(super) const LONGEST_ENTRY: Duration = Duration::from_secs(20);
 const SHORTEST_ENTRY: Duration = Duration::from_secs(2);
 
-/// How soon a waiter must retry to keep its queue entry alive.
+/// How soon a waiter must retry to keep its queue entry alive. Two retries fit into the life of an entry.
 pub(super) fn heartbeat(ttl: Duration) -> Duration {
     ttl.clamp(SHORTEST_ENTRY, LONGEST_ENTRY) * 2 / 5
 }
@@ -87,7 +88,7 @@ impl WakeUps {
     pub(crate) fn wait_for(&self, key: &LockKey, claim: &str) -> Waiter {
         let notifier = Arc::new(Notifier { claim: claim.to_owned(), woken: Notify::new(), is_next: Notify::new() });
         self.0.state().waiters.entry(key.clone()).or_default().push(Arc::clone(&notifier));
-        Waiter { key: key.clone(), notifier, wake_ups: self.clone(), ticket: AtomicI64::new(0) }
+        Waiter { key: key.clone(), notifier, wake_ups: self.clone(), ticket: AtomicI64::new(NO_TICKET) }
     }
 
     /// Ends the connection if nobody waits.
@@ -119,7 +120,7 @@ impl WakeUps {
 }
 
 impl Waiter {
-    /// Its place in the queue, or 0 before it has one.
+    /// Its place in the queue, or [`NO_TICKET`] before it has one.
     pub(crate) fn ticket(&self) -> i64 {
         self.ticket.load(Ordering::Relaxed)
     }
@@ -206,6 +207,7 @@ impl Shared {
                 Ok(message) => self.deliver(&message?),
                 Err(_elapsed) => {
                     sent_at = Moment::now();
+                    // The answer to an empty query proves that the connection is alive.
                     self.send(&mut listener, "").await?;
                     self.connection.prove(sent_at, self.current_timeout());
                 }
@@ -244,8 +246,8 @@ impl Shared {
     }
 
     fn deliver(&self, message: &str) {
-        let Some([first, second, name]) = read_message(message) else { return };
-        for notifier in self.state().waiters.get(name).into_iter().flatten() {
+        let Some(Message { first, second, key }) = read_message(message) else { return };
+        for notifier in self.state().waiters.get(key).into_iter().flatten() {
             if notifier.claim == first {
                 notifier.woken.notify_waiters();
             } else if notifier.claim == second {
@@ -259,9 +261,18 @@ impl Shared {
     }
 }
 
-/// Splits a notification into the first waiter's claim, the second waiter's claim (or ""), and the key.
-pub(crate) fn read_message(message: &str) -> Option<[&str; 3]> {
-    let (claims, name) = message.split_once(' ')?;
+/// A notification of a release.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Message<'a> {
+    /// The claim of the first waiter.
+    pub(crate) first: &'a str,
+    /// The claim of the second waiter. It is empty if only one waits.
+    pub(crate) second: &'a str,
+    pub(crate) key: &'a str,
+}
+
+pub(crate) fn read_message(message: &str) -> Option<Message<'_>> {
+    let (claims, key) = message.split_once(' ')?;
     let (first, second) = claims.split_once(',').unwrap_or((claims, ""));
-    Some([first, second, name])
+    Some(Message { first, second, key })
 }

@@ -9,7 +9,7 @@ use sqlx::postgres::PgListener;
 use tokio::sync::Mutex;
 
 use super::{Fixture, seeded, text};
-use crate::lease::wake_ups::read_message;
+use crate::lease::wake_ups::{Message, read_message};
 use crate::wire::row::{duration, id, micros, token};
 use crate::{Lease, LeaseOptions};
 
@@ -33,7 +33,7 @@ fn the_message_of_a_release_names_its_first_two_waiters_and_its_lock() {
         lease.release(&grant).await.unwrap();
         let message = soon(listener.recv()).await.unwrap();
         let second = waiters.get(1).map_or("", String::as_str);
-        assert_eq!(read_message(message.payload()), Some([waiters[0].as_str(), second, key.as_str()]));
+        assert_eq!(read_message(message.payload()), Some(Message { first: &waiters[0], second, key: &key }));
     });
 }
 
@@ -43,8 +43,8 @@ proptest! {
     #[test]
     fn any_message_is_ignored_or_split_without_a_loss(message in text(&[" ", ",", "\0"], 8)) {
         prop_assert_eq!(read_message(&message).is_some(), message.contains(' '));
-        if let Some([first, second, name]) = read_message(&message) {
-            let (of_one, of_two) = (format!("{first} {name}"), format!("{first},{second} {name}"));
+        if let Some(Message { first, second, key }) = read_message(&message) {
+            let (of_one, of_two) = (format!("{first} {key}"), format!("{first},{second} {key}"));
             prop_assert!(message == of_two || second.is_empty() && message == of_one);
         }
     }

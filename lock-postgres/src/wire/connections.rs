@@ -10,18 +10,15 @@ use super::client::row::Row;
 use super::login::Profile;
 use super::pool::{Checkout, Pool, Purpose, longest_wait};
 use super::server::{Server, Timeouts};
-use super::statement::{LOCK_TIMEOUT, NO_FUNCTION, Statement};
+use super::statement::{LOCK_TIMEOUT, Statement};
 use super::value::Value;
-use crate::error::Failure;
+use crate::error::{Failure, sqlstate};
 
 /// The most times that one call sends its statement.
 const MAX_TRIES: u32 = 4;
 
 /// The timeout of a migration, as a multiple of the request timeout.
 const MIGRATION_TIMEOUT_FACTOR: u32 = 10;
-
-/// The SQLSTATE of a statement that took too long, or that an operator has stopped.
-const CANCELLED: &str = "57014";
 
 /// Overrides the default isolation level of the database or role. At this level, a statement that has waited sees what
 /// others have committed, and does not conflict with the statements of other locks.
@@ -142,7 +139,7 @@ impl Connections {
         }
         match self.run(second, values).await {
             Ok(answer) => Ok(Answer { is_repeated: first.is_repeated || answer.is_repeated, ..answer }),
-            Err(failure) if first.is_repeated => Err(Failure::Repeated(Some(failure.into()))),
+            Err(failure) if first.is_repeated => Err(Failure::Repeated(failure.into())),
             Err(failure) => Err(failure),
         }
     }
@@ -168,11 +165,11 @@ impl Connections {
         let request_timeout = if self.has_pooler { self.timeouts.connect } else { self.request_timeout() };
         let Answer { rows, .. } = self.request(Sql::Text(&sql), request_timeout).await?;
         let row = rows.first().ok_or(sqlx::Error::RowNotFound)?;
-        match (row.try_get(0)?, row.try_get(1)?) {
-            (_, true) => Err(Failure::Replica),
-            (false, _) if !self.has_pooler => Err(Failure::Pooler),
-            _ => Ok(()),
+        let (is_direct, is_replica): (bool, bool) = (row.try_get(0)?, row.try_get(1)?);
+        if is_replica {
+            return Err(Failure::Replica);
         }
+        if is_direct || self.has_pooler { Ok(()) } else { Err(Failure::Pooler) }
     }
 
     async fn request(&self, sql: Sql<'_>, request_timeout: Duration) -> Result<Answer, Failure> {
@@ -197,14 +194,15 @@ impl Connections {
                 Ok(rows) => return Ok(Answer { sent_at, rows, is_repeated }),
                 Err(failure) => failure,
             };
-            if failure.sqlstate().as_deref() == Some(CANCELLED) {
+            if failure.sqlstate().as_deref() == Some(sqlstate::QUERY_CANCELED) {
                 // The server's `statement_timeout` equals our request timeout, and may expire first.
                 self.server.adaptive_timeout.note_delay(Moment::now().saturating_duration_since(sent_at));
             }
             is_repeated |= failure.is_closed() || matches!(failure, Failure::Partial(_));
             let may_be_outdated = failure.is_closed() || failure.is_read_only();
             // The statement's own text needs no function, and shows whether the tables are gone, too.
-            let uncallable = called_function.filter(|_| failure.sqlstate().as_deref() == Some(NO_FUNCTION));
+            let uncallable =
+                called_function.filter(|_| failure.sqlstate().as_deref() == Some(sqlstate::UNDEFINED_FUNCTION));
             uncallable.inspect(|statement| statement.set_callable(false));
             let may_repeat = uncallable.is_some()
                 || failure.may_be_repeated()
@@ -220,7 +218,7 @@ impl Connections {
                 Err(failure) => break failure,
             };
         };
-        Err(if is_repeated { Failure::Repeated(Some(failure.into())) } else { failure })
+        Err(if is_repeated { Failure::Repeated(failure.into()) } else { failure })
     }
 
     /// Sends a request once. The outcome decides whether this connection and the idle ones are reused.
@@ -244,13 +242,13 @@ impl Connections {
             // Behind a pooler, no prepared statement is bound to a function. And closing the connection right after an
             // error could make the pooler end its session, because the server has not finished its reply.
             Err(failure @ Failure::Request(_))
-                if self.has_pooler && failure.sqlstate().as_deref() == Some(NO_FUNCTION) =>
+                if self.has_pooler && failure.sqlstate().as_deref() == Some(sqlstate::UNDEFINED_FUNCTION) =>
             {
                 checkout.keep();
             }
             Err(failure) if !failure.keeps_connection() => pool.suspect_idle(),
             // Close the connection, because the script may have stopped between BEGIN and COMMIT.
-            Err(failure) if sql.is_script() && failure.sqlstate().as_deref() == Some(CANCELLED) => {}
+            Err(failure) if sql.is_script() && failure.sqlstate().as_deref() == Some(sqlstate::QUERY_CANCELED) => {}
             _ => checkout.keep(),
         }
         answer

@@ -47,14 +47,14 @@ impl Attempt {
     /// Reads the passwords and certificates. The credentials in `login` override those of the address.
     pub(super) async fn prepare(
         address: Arc<Address>,
-        host: usize,
+        host_index: usize,
         login: Login,
         connect_timeout: Duration,
     ) -> Result<Self, Failure> {
         let has_password = login.password().is_some() || address.password.is_some();
         let may_block = !has_password || address.security.may_read_files();
         let read = move || {
-            let (host, security) = (address.hosts[host].clone(), &address.security);
+            let (host, security) = (address.hosts[host_index].clone(), &address.security);
             let user = login.user().unwrap_or(&address.user).to_owned();
             let password = login.password().or(address.password.as_deref()).map(str::to_owned);
             let found = if password.is_none() { address.passfiles.find(&host, &user) } else { Vec::new() };
@@ -74,22 +74,24 @@ impl Attempt {
     pub(super) async fn connect(&self, profile: &Profile, is_first: bool) -> Result<Client, Failure> {
         match (self.with_password(&self.passwords[0], profile, is_first).await, self.passwords.get(1)) {
             (Err(failure), Some(other)) if failure.is_refused_secret() => {
-                self.with_password(other, profile, false).await
+                // The try with the first password has logged the warnings.
+                let logs_warnings = false;
+                self.with_password(other, profile, logs_warnings).await
             }
             (connected, _) => connected,
         }
     }
 
-    async fn with_password(&self, password: &str, profile: &Profile, is_first: bool) -> Result<Client, Failure> {
+    async fn with_password(&self, password: &str, profile: &Profile, logs_warnings: bool) -> Result<Client, Failure> {
         let security = &self.address.security;
         let mode = if self.host.is_socket() { PgSslMode::Disable } else { security.mode };
         let has_ca = self.tls.as_ref().is_ok_and(|(login, _)| login.authority().is_some());
-        let is_bound = security.channel_binding == ChannelBinding::Require;
+        let needs_channel_binding = security.channel_binding == ChannelBinding::Require;
 
         // The program has turned TLS on in sqlx instead of in this crate.
         if !cfg!(feature = "tls-no-provider") && sqlx_core::net::tls::available() && !matches!(mode, PgSslMode::Disable)
         {
-            if is_first && (has_ca || is_bound) {
+            if logs_warnings && (has_ca || needs_channel_binding) {
                 tracing::warn!(
                     "sqlx ignores `channel_binding`, and does not check `sslrootcert` as psql does; enable the feature \
                      `tls` of lock-postgres"
@@ -106,9 +108,9 @@ impl Attempt {
                 connection.set_listens(profile.listens);
                 Ok(Client { library: Library::Tokio(connection.into()), user: self.user.clone() })
             }
-            Err(failure) if failure.says("iteration count exceeds") && !is_bound && !loses_tls => {
+            Err(failure) if failure.says("iteration count exceeds") && !needs_channel_binding && !loses_tls => {
                 let is_checked = has_ca && security.needs_tls() && !self.host.is_socket();
-                if is_first && is_checked {
+                if logs_warnings && is_checked {
                     tracing::warn!(
                         "the system's CAs are trusted in addition to `sslrootcert`, because the password has more than \
                          100000 iterations; set it again with a lower scram_iterations"

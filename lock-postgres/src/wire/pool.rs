@@ -50,8 +50,8 @@ struct State {
     /// Connections that answered late, or were idle when another failed. They are used only if a login fails or is
     /// slow.
     suspects: Vec<Open>,
-    /// One for each purpose.
-    queues: [Queue; 2],
+    renewals: Queue,
+    others: Queue,
     /// The task that opens a connection. It outlives the request that needed it.
     login: Option<AbortHandle>,
     /// How many logins have found a primary.
@@ -77,12 +77,18 @@ impl Open {
     }
 }
 
+/// The requests of one purpose.
 struct Queue {
-    /// The waiting requests, and when each began to wait.
-    waiting: VecDeque<(oneshot::Sender<Result<Checkout, Failure>>, Moment)>,
+    waiting: VecDeque<Waiting>,
     /// How many connections are in use for this purpose, and how many may be.
     in_use: usize,
     capacity: usize,
+}
+
+/// A request that waits for a connection.
+struct Waiting {
+    caller: oneshot::Sender<Result<Checkout, Failure>>,
+    since: Moment,
 }
 
 /// A connection in use. Dropping it returns it to the pool, or closes it if a reply may still arrive on it.
@@ -96,8 +102,15 @@ pub(crate) struct Checkout {
 impl Pool {
     /// A pool for the current runtime, with up to `count` connections, and one more while a renewal runs.
     pub(crate) fn new(server: Arc<Server>, profile: Arc<Profile>, timeouts: Timeouts, count: usize) -> Self {
-        let queues = [1, count].map(|capacity| Queue { waiting: VecDeque::new(), in_use: 0, capacity });
-        let state = Mutex::new(State { idle: Vec::new(), suspects: Vec::new(), queues, login: None, logins: 0 });
+        let with_capacity = |capacity| Queue { waiting: VecDeque::new(), in_use: 0, capacity };
+        let state = Mutex::new(State {
+            idle: Vec::new(),
+            suspects: Vec::new(),
+            renewals: with_capacity(1),
+            others: with_capacity(count),
+            login: None,
+            logins: 0,
+        });
         Self {
             server,
             profile,
@@ -119,8 +132,8 @@ impl Pool {
     /// Waits for a connection. A renewal gives up on a slow login early, so that its holder learns why the lease is
     /// running out. The login continues, and the next renewal gets the connection.
     pub(crate) async fn take(self: &Arc<Self>, purpose: Purpose) -> Result<Checkout, Failure> {
-        let (sender, mut receiver) = oneshot::channel();
-        self.state().queue(purpose).waiting.push_back((sender, Moment::now()));
+        let (caller, mut receiver) = oneshot::channel();
+        self.state().queue(purpose).waiting.push_back(Waiting { caller, since: Moment::now() });
         self.serve();
         if let Ok(Ok(answer)) = timeout(self.timeouts.request, &mut receiver).await {
             return answer;
@@ -139,7 +152,7 @@ impl Pool {
         let mut state = self.state();
         let queue = state.queue(purpose);
         Err(if queue.is_full() {
-            Failure::AllInUse(queue.capacity)
+            Failure::AllInUse { connections: queue.capacity }
         } else {
             Failure::SlowLogin(self.timeouts.request.max(rest))
         })
@@ -169,8 +182,8 @@ impl Pool {
         }
         state.suspects.push(open);
         let is_overdue = |since: &Moment| since.saturating_add(self.timeouts.request).remaining().is_zero();
-        let mut waiting = state.queues.iter().flat_map(|queue| &queue.waiting);
-        if waiting.any(|(waiter, since)| !waiter.is_closed() && is_overdue(since)) {
+        let mut waiting = state.renewals.waiting.iter().chain(&state.others.waiting);
+        if waiting.any(|Waiting { caller, since }| !caller.is_closed() && is_overdue(since)) {
             state.reuse_suspects();
         }
         drop(state);
@@ -192,11 +205,11 @@ impl Pool {
                 return;
             };
             let queue = state.queue(purpose);
-            let (waiter, _) = queue.waiting.pop_front().expect("it wants a connection");
+            let Waiting { caller, .. } = queue.waiting.pop_front().expect("it wants a connection");
             queue.in_use += 1;
             drop(state);
             // If the request has just been cancelled, dropping the connection returns it to the pool.
-            drop(waiter.send(Ok(Checkout { open: Some(open), is_reusable: true, purpose, pool: Arc::clone(self) })));
+            drop(caller.send(Ok(Checkout { open: Some(open), is_reusable: true, purpose, pool: Arc::clone(self) })));
         }
     }
 
@@ -236,7 +249,10 @@ async fn add_connection(pool: Weak<Pool>, server: Arc<Server>, profile: Arc<Prof
 
 impl State {
     fn queue(&mut self, purpose: Purpose) -> &mut Queue {
-        &mut self.queues[purpose as usize]
+        match purpose {
+            Purpose::Renewal => &mut self.renewals,
+            Purpose::Other => &mut self.others,
+        }
     }
 
     fn reuse_suspects(&mut self) {
@@ -260,17 +276,17 @@ impl State {
             }
             Err(failure) => failure,
         };
-        if matches!(failure, Failure::TwoPrimaries | Failure::UnknownRole(..)) {
+        if matches!(failure, Failure::TwoPrimaries | Failure::UnknownRole { .. }) {
             self.close_suspects();
         }
         self.reuse_suspects();
-        if !self.idle.is_empty() || self.queues.iter().any(|queue| queue.in_use > 0) {
+        if !self.idle.is_empty() || self.renewals.in_use > 0 || self.others.in_use > 0 {
             return true;
         }
         // Fail only the requests that are older than this login. The server may have recovered for the later ones.
-        let waiting = self.queues.iter_mut().flat_map(|queue| {
-            let earlier = queue.waiting.partition_point(|(_, since)| *since <= began);
-            queue.waiting.drain(..earlier).map(|(waiter, _)| waiter)
+        let waiting = [&mut self.renewals, &mut self.others].into_iter().flat_map(|queue| {
+            let earlier = queue.waiting.partition_point(|request| request.since <= began);
+            queue.waiting.drain(..earlier).map(|request| request.caller)
         });
         let mut waiting = Vec::from_iter(waiting.filter(|waiter| !waiter.is_closed()));
         if waiting.len() > 1 {
@@ -292,7 +308,7 @@ impl Queue {
 
     /// Whether the first waiter may have a connection now.
     fn can_serve_next(&mut self) -> bool {
-        while self.waiting.front().is_some_and(|(waiter, _)| waiter.is_closed()) {
+        while self.waiting.front().is_some_and(|request| request.caller.is_closed()) {
             self.waiting.pop_front();
         }
         !self.waiting.is_empty() && !self.is_full()

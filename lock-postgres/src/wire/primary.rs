@@ -27,7 +27,7 @@ const ROLE_QUERY: &str = "/* hasp primary */ SELECT pg_is_in_recovery() OR (
 /// What one backend remembers between its logins.
 #[derive(Default)]
 pub(super) struct Search {
-    /// The host that was the primary at the last successful login.
+    /// The index of the host that was the primary at the last successful login.
     known: Mutex<Option<usize>>,
     /// False during a login and after a failed one, so that only one login waits for a host that has fallen silent.
     asks_known_first: AtomicBool,
@@ -85,7 +85,7 @@ impl Search {
                         .await;
                 if !matches!(proof, Ok(Ok(true))) {
                     tracing::debug!(?proof, "the primary does not show that a host is its replica");
-                    return Err(Failure::UnknownRole(hosts[other].to_string(), refusal.into()));
+                    return Err(Failure::UnknownRole { host: hosts[other].to_string(), refusal: refusal.into() });
                 }
             }
         }

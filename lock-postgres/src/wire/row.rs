@@ -2,13 +2,16 @@
 
 use std::time::Duration;
 
-use lock_core::FencingToken;
 use lock_core::backend::Claim;
+use lock_core::{FencingToken, Mode};
 
 use super::client::row::Row;
 
-/// The number of columns in the answer to a writer.
-const EXCLUSIVE_COLUMNS: usize = 5;
+/// A waiter's *ticket* is its place in the queue. This is the ticket of a claim that is not in the queue.
+pub(crate) const NO_TICKET: i64 = 0;
+
+/// Lets a release end any grant of its claim.
+pub(crate) const ANY_TOKEN: Option<FencingToken> = None;
 
 /// The answer of `acquire.sql`, or of `hold/acquire.sql`.
 pub(crate) enum Reply {
@@ -22,8 +25,8 @@ pub(crate) enum Reply {
         /// The token of the holder, in the answer to a writer.
         holder: Option<FencingToken>,
         remaining: Duration,
-        /// If the claim waits: its ticket, and whether it has just entered an empty queue.
-        entered: Option<(i64, bool)>,
+        /// `None` if the claim does not wait.
+        place: Option<Place>,
         /// Only earlier waiters keep this reader or permit from the lock, and a transaction may be blocking them.
         may_be_blocked: bool,
     },
@@ -31,32 +34,41 @@ pub(crate) enum Reply {
     Behind { ticket: i64 },
     /// The lock is free, but another transaction has locked its row.
     Locked,
+    /// The lock has changed while the statement ran, so the answer is empty.
+    Changed,
+}
+
+/// Where a claim waits in the queue.
+pub(crate) struct Place {
+    pub(crate) ticket: i64,
+    /// Whether the claim has just entered an empty queue.
+    pub(crate) is_first: bool,
 }
 
 impl Reply {
-    /// Returns `None` for an empty row.
-    pub(crate) fn read(row: &Row) -> Result<Option<Self>, sqlx::Error> {
-        let Some(answer) = row.try_get::<Option<String>, _>("answer")? else { return Ok(None) };
-        Ok(Some(match &*answer {
+    /// Reads the answer to a claim with this `mode`. The statement of a writer has other columns than that of a hold.
+    pub(crate) fn read(rows: &[Row], mode: Mode) -> Result<Self, sqlx::Error> {
+        let Some(row) = rows.first() else { return Ok(Self::Changed) };
+        let Some(answer) = row.try_get::<Option<String>, _>("answer")? else { return Ok(Self::Changed) };
+        let is_writer = mode.is_exclusive();
+        Ok(match &*answer {
             "granted" => {
-                let group = if row.len() > EXCLUSIVE_COLUMNS { row.try_get("group_claim")? } else { None };
+                let group = if is_writer { None } else { row.try_get("group_claim")? };
                 Self::Granted { token: token(row.try_get("token")?), group }
             }
             "held" => {
                 let ticket: Option<i64> = row.try_get("ticket")?;
                 let is_first: Option<bool> = row.try_get("is_first")?;
-                let may_be_blocked = row.len() > EXCLUSIVE_COLUMNS && row.try_get("may_be_blocked")?;
-                let holder = if row.len() > EXCLUSIVE_COLUMNS { None } else { Some(token(row.try_get("token")?)) };
                 Self::Held {
-                    holder,
+                    holder: if is_writer { Some(token(row.try_get("token")?)) } else { None },
                     remaining: duration(row.try_get("remaining")?),
-                    entered: ticket.zip(is_first),
-                    may_be_blocked,
+                    place: ticket.zip(is_first).map(|(ticket, is_first)| Place { ticket, is_first }),
+                    may_be_blocked: !is_writer && row.try_get("may_be_blocked")?,
                 }
             }
             "behind" => Self::Behind { ticket: row.try_get("ticket")? },
             _ => Self::Locked,
-        }))
+        })
     }
 }
 
@@ -69,7 +81,7 @@ pub(crate) fn token(value: i64) -> FencingToken {
     FencingToken::new(value.unsigned_abs())
 }
 
-/// The token as a statement's argument. `None` becomes 0, which no grant has.
+/// The token as a statement's argument. [`ANY_TOKEN`] becomes 0, which no grant has.
 pub(crate) fn stored(token: Option<FencingToken>) -> i64 {
     token.map_or(0, |token| token.value().cast_signed())
 }

@@ -15,7 +15,7 @@ use super::login::{self, Attempt, Profile};
 use super::primary::Search;
 use crate::address::Address;
 use crate::address::parameters::{Parameters, has_keywords};
-use crate::error::{self, Failure};
+use crate::error::{self, Failure, sqlstate};
 
 /// Where the address and the login come from.
 pub(crate) enum Source {
@@ -113,8 +113,6 @@ impl Server {
     /// Whether this connection's role has been replaced or dropped. The server leaves a dropped role's sessions open,
     /// but without any permissions.
     pub(crate) async fn is_outdated(&self, client: &mut Client) -> Result<bool, Failure> {
-        const NO_SUCH_ROLE: &str = "42704";
-
         if !self.may_rotate() {
             return Ok(false);
         }
@@ -127,7 +125,7 @@ impl Server {
             return Ok(true);
         }
         match client.text("/* hasp role */ SELECT session_user").await.map_err(Failure::Request) {
-            Err(failure) if failure.sqlstate().as_deref() == Some(NO_SUCH_ROLE) => Ok(true),
+            Err(failure) if failure.sqlstate().as_deref() == Some(sqlstate::UNDEFINED_OBJECT) => Ok(true),
             answer => answer.map(|_| false),
         }
     }
@@ -151,8 +149,8 @@ impl Server {
         };
         let is_first = !self.has_logged_in.load(Ordering::Relaxed);
         let login = &login;
-        let connect = |host| async move {
-            let attempt = Attempt::prepare(Arc::clone(address), host, login.clone(), timeouts.connect).await?;
+        let connect = |host_index| async move {
+            let attempt = Attempt::prepare(Arc::clone(address), host_index, login.clone(), timeouts.connect).await?;
             self.may_rotate.fetch_or(attempt.uses_files, Ordering::Relaxed);
             attempt.connect(profile, is_first).await
         };

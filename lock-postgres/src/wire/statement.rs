@@ -8,9 +8,6 @@ use super::value::{self, Value};
 /// has locked our tables.
 pub(crate) const LOCK_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The SQLSTATE for a function that does not exist.
-pub(crate) const NO_FUNCTION: &str = "42883";
-
 /// One statement. A direct connection prepares it. Behind a pooler, each request may run in a different session, so the
 /// client calls a stored function instead, or sends the text with its values filled in.
 #[derive(Debug)]

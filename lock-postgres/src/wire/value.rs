@@ -35,8 +35,14 @@ impl<'a> Value<'a> {
         }
     }
 
+    /// The value's type on the server.
+    pub(crate) fn sql_type(&self) -> Type {
+        let (_, sql_type) = self.typed();
+        sql_type
+    }
+
     /// The value for `tokio-postgres`, and its type on the server.
-    pub(crate) fn typed(&self) -> (&dyn ToSql, Type) {
+    fn typed(&self) -> (&dyn ToSql, Type) {
         match self {
             Self::Text(text) => (text, Type::TEXT),
             Self::Optional(text) => (text, Type::TEXT),
@@ -63,7 +69,8 @@ impl<'a> Value<'a> {
 
 impl ToSql for Value<'_> {
     fn to_sql(&self, kind: &Type, out: &mut BytesMut) -> Result<IsNull, BoxDynError> {
-        self.typed().0.to_sql_checked(kind, out)
+        let (value, _) = self.typed();
+        value.to_sql_checked(kind, out)
     }
 
     fn accepts(_: &Type) -> bool {
@@ -76,7 +83,7 @@ impl ToSql for Value<'_> {
 /// Shows only the type, because `tokio-postgres` logs the arguments, and they contain keys.
 impl fmt::Debug for Value<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.typed().1.name())
+        f.write_str(self.sql_type().name())
     }
 }
 

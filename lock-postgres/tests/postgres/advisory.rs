@@ -158,7 +158,7 @@ async fn a_renewal_keeps_a_silent_session_and_reports_one_that_has_ended() {
     assert_eq!(advisory.release(&held).await.unwrap(), Release::NotHeld);
 }
 
-/// The session that has lost its connection could be the holder, so the driver must undo the claim.
+/// The session that has lost its connection could be the holder, so `Locks` must undo the claim.
 #[tokio::test]
 async fn a_lock_is_not_called_busy_after_a_lost_reply() {
     let (server, other) = start().await;

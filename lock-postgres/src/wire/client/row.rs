@@ -33,14 +33,6 @@ impl Row {
                 .ok_or_else(|| sqlx::Error::Decode(format!("the column {column} has another type").into())),
         }
     }
-
-    pub(crate) fn len(&self) -> usize {
-        match &self.0 {
-            Format::Sqlx(row) => row.len(),
-            Format::Binary(row) => row.len(),
-            Format::Text(row) => row.len(),
-        }
-    }
 }
 
 impl From<PgRow> for Row {

@@ -23,8 +23,13 @@ use crate::wire::value::Value;
 pub(crate) struct TokioConnection {
     client: Client,
     socket: Socket,
-    /// The prepared statements, by their SQL. There are too few to need a map.
-    statements: Vec<(String, Statement)>,
+    /// There are too few to need a map.
+    statements: Vec<Prepared>,
+}
+
+struct Prepared {
+    sql: String,
+    statement: Statement,
 }
 
 struct Socket {
@@ -55,13 +60,13 @@ impl TokioConnection {
     }
 
     pub(super) async fn prepared(&mut self, sql: &str, values: &[Value<'_>]) -> Result<Vec<Row>> {
-        let at = self.statements.iter().position(|(known, _)| known == sql).unwrap_or(self.statements.len());
+        let at = self.statements.iter().position(|known| known.sql == sql).unwrap_or(self.statements.len());
         if at == self.statements.len() {
-            let types: Vec<_> = values.iter().map(|value| value.typed().1).collect();
+            let types: Vec<_> = values.iter().map(Value::sql_type).collect();
             let statement = self.socket.drive(self.client.prepare_typed(sql, &types)).await?;
-            self.statements.push((sql.to_owned(), statement));
+            self.statements.push(Prepared { sql: sql.to_owned(), statement });
         }
-        let reply = self.client.query_raw(&self.statements[at].1, values);
+        let reply = self.client.query_raw(&self.statements[at].statement, values);
         self.socket.drive(async { reply.await?.map_ok(Row::from).try_collect().await }).await
     }
 

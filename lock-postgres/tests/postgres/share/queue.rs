@@ -126,7 +126,7 @@ async fn a_writer_wakes_an_earlier_reader_and_takes_the_free_lock_only_after_its
     assert!(messages(&fixture, &mut listener).await[0].starts_with("~0.r"));
 }
 
-/// The first request may have come before the reader, and still wait for its commit. So the driver must undo the claim.
+/// The first request may have come before the reader, and still wait for its commit. So `Locks` must undo the claim.
 #[tokio::test]
 async fn a_writer_behind_a_reader_does_not_exclude_a_grant_after_a_lost_reply() {
     let fixture = Fixture::start().await;
