@@ -21,6 +21,10 @@ use crate::system::{self, Access};
 /// The beginning of the name of a *draft*: a directory that is being prepared.
 const DRAFT: &str = ".hasp-new-";
 
+/// The hex digits in the name of an entry, which is a SHA-256, and in the name of a shard.
+const ENTRY_DIGITS: usize = 64;
+const SHARD_DIGITS: usize = 2;
+
 /// How many names a clean-up reads at most.
 const MAX_LISTED: usize = 1_024;
 
@@ -60,15 +64,18 @@ impl Directory {
         let hash = hmac_sha256::Hash::hash(format!("{prefix}\n{key}").as_bytes());
         let digits = hash.iter().flat_map(|byte| [byte >> 4, byte & 15]);
         let hex: String = digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect();
-        Entry(self.path.join(&hex[..2]).join(&hex))
+        Entry { path: self.path.join(&hex[..SHARD_DIGITS]).join(&hex) }
     }
 
     pub(crate) fn shards(&self) -> Result<Vec<PathBuf>> {
-        children(&self.path, usize::MAX, |name| is_hex(name, 2))
+        children(&self.path, usize::MAX, |name| is_hex(name, SHARD_DIGITS))
     }
 
     pub(crate) fn entries(shard: &Path) -> Result<Vec<Entry>> {
-        Ok(children(shard, usize::MAX, |name| is_hex(name, 64))?.into_iter().map(Entry).collect())
+        Ok(children(shard, usize::MAX, |name| is_hex(name, ENTRY_DIGITS))?
+            .into_iter()
+            .map(|path| Entry { path })
+            .collect())
     }
 
     /// Gives a key its first state, unless another process is faster or interferes. The caller reads the state again.
@@ -77,14 +84,14 @@ impl Directory {
     /// an old token, after others have created, used and removed the key.
     pub(crate) fn create(&self, entry: &Entry, key: &str) -> Result<()> {
         let access = system::prepare(&self.path, self.is_private)?;
-        let shard = entry.0.parent().unwrap_or(&self.path);
+        let shard = entry.path.parent().unwrap_or(&self.path);
         if step("examine", shard, || fs::symlink_metadata(shard))?.is_none() {
             self.clean(&self.path, EXAMINED, is_draft);
             install(shard, &access, None)?;
         }
         self.clean_sometimes(shard);
         let state = State::free(self.clock.now()?.date);
-        install(&entry.0, &access, Some((&state, &Record::new(&self.options.prefix, key, state.token, None))))
+        install(&entry.path, &access, Some((&state, &Record::new(&self.options.prefix, key, state.token, None))))
     }
 
     /// A large shard is cleaned less often and more thoroughly, so that the cost of a new key does not grow with the
@@ -92,7 +99,7 @@ impl Directory {
     fn clean_sometimes(&self, shard: &Path) {
         let one_in = self.shard_size.load(Ordering::Relaxed).div_ceil(LISTED_PER_KEY).max(1);
         if (random() as usize).is_multiple_of(one_in) {
-            let found = self.clean(shard, EXAMINED * one_in, |name| is_hex(name, 64) || is_draft(name));
+            let found = self.clean(shard, EXAMINED * one_in, |name| is_hex(name, ENTRY_DIGITS) || is_draft(name));
             self.shard_size.store(found, Ordering::Relaxed);
         }
     }
@@ -105,7 +112,7 @@ impl Directory {
         let listed = paths.len();
         paths.rotate_left((random() as usize).checked_rem(listed).unwrap_or(0));
         for path in paths.into_iter().take(count) {
-            self.remove_if_old(&Entry(path)).unwrap_or_else(report);
+            self.remove_if_old(&Entry { path }).unwrap_or_else(report);
         }
         listed
     }
@@ -123,28 +130,30 @@ impl Directory {
 /// Prepares a directory under another name and renames it to `target`, so that it appears with its permissions and its
 /// content. The rename fails if `target` has content.
 fn install(target: &Path, access: &Access, content: Option<(&State, &Record)>) -> Result<()> {
-    let draft = Entry(target.with_file_name(format!("{DRAFT}{:016x}", random())));
+    let draft = Entry { path: target.with_file_name(format!("{DRAFT}{:016x}", random())) };
     let attempt = || {
-        step("create", target, || fs::create_dir(&draft.0))?;
+        step("create", target, || fs::create_dir(&draft.path))?;
         step("set the permissions of", target, || {
-            access.apply_to(&system::open(File::options().read(true), &draft.0)?)
+            access.apply_to(&system::open(File::options().read(true), &draft.path)?)
         })?;
         if let Some((state, record)) = content {
             step("create the state in", target, || {
                 let mut file = File::create_new(draft.file(state))?;
                 access.apply_to(&file)?;
-                file.write_all(&record.0)
+                file.write_all(&record.bytes)
             })?;
         }
-        step("create", target, || unless_occupied(fs::rename(&draft.0, target)))
+        let renamed = step("create", target, || unless_occupied(fs::rename(&draft.path, target)))?;
+        // Another process may have removed the draft.
+        Ok(renamed.unwrap_or(false))
     };
-    let installed = attempt();
-    if matches!(installed, Ok(Some(true))) {
+    let installed: Result<bool> = attempt();
+    if matches!(installed, Ok(true)) {
         return Ok(());
     }
     let removed = match content {
         Some((state, _)) => draft.remove(state),
-        None => step("remove", &draft.0, || fs::remove_dir(&draft.0)).map(drop),
+        None => step("remove", &draft.path, || fs::remove_dir(&draft.path)).map(drop),
     };
     installed.and(removed)
 }

@@ -15,7 +15,9 @@ use crate::system;
 pub(crate) const ATTEMPTS: usize = 1_000;
 
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Entry(pub(crate) PathBuf);
+pub(crate) struct Entry {
+    pub(crate) path: PathBuf,
+}
 
 impl Entry {
     /// Returns a state that the key had during this call, or `None` if it had none.
@@ -28,44 +30,44 @@ impl Entry {
             let Some(states) = self.listing()? else { return Ok(None) };
             match states[..] {
                 [state] => return Ok(Some(state)),
-                [] if remove_if_empty(&self.0)? => return Ok(None),
+                [] if remove_if_empty(&self.path)? => return Ok(None),
                 [_, _, ..] if states == previous => {
                     let message = format!(
                         "`{}` has several states, as after a restored backup; stop the lock's holders and remove it",
-                        self.0.display()
+                        self.path.display()
                     );
                     return Err(Failure::new(ErrorKind::Rejected, message));
                 }
                 _ => previous = states,
             }
         }
-        Err(Failure::contended(&self.0))
+        Err(Failure::contended(&self.path))
     }
 
     /// Replaces the state in one atomic step. Returns `false` if it is not `old` any more.
     pub(crate) fn replace(&self, old: &State, new: &State) -> Result<bool> {
-        Ok(step("rename the state in", &self.0, || fs::rename(self.file(old), self.file(new)))?.is_some())
+        Ok(step("rename the state in", &self.path, || fs::rename(self.file(old), self.file(new)))?.is_some())
     }
 
     /// Removes the key, unless its state is not `old` any more.
     pub(crate) fn remove(&self, old: &State) -> Result<()> {
-        step("remove the state in", &self.0, || fs::remove_file(self.file(old)))?;
-        remove_if_empty(&self.0).map(drop)
+        step("remove the state in", &self.path, || fs::remove_file(self.file(old)))?;
+        remove_if_empty(&self.path).map(drop)
     }
 
     /// Returns the content of the state's file, or `None` if the state has changed.
     pub(crate) fn read(&self, state: &State) -> Result<Option<Record>> {
-        step("read the state in", &self.0, || {
+        step("read the state in", &self.path, || {
             let mut bytes = Vec::new();
             system::open(File::options().read(true), &self.file(state))?.read_to_end(&mut bytes)?;
-            Ok(Record(bytes))
+            Ok(Record { bytes })
         })
     }
 
     /// Overwrites the content of the state's file, unless the state has changed.
     pub(crate) fn write(&self, state: &State, record: &Record) -> Result<()> {
-        let write = || system::open(File::options().write(true), &self.file(state))?.write_all(&record.0);
-        step("write the state in", &self.0, write).map(drop)
+        let write = || system::open(File::options().write(true), &self.file(state))?.write_all(&record.bytes);
+        step("write the state in", &self.path, write).map(drop)
     }
 
     /// Writes the state to the disk, with the three directories that lead to it.
@@ -77,11 +79,11 @@ impl Entry {
     }
 
     pub(crate) fn file(&self, state: &State) -> PathBuf {
-        self.0.join(state.to_string())
+        self.path.join(state.to_string())
     }
 
     fn listing(&self) -> Result<Option<Vec<State>>> {
-        for directory in self.0.parent().into_iter().chain([&*self.0]) {
+        for directory in self.path.parent().into_iter().chain([&*self.path]) {
             match step("examine", directory, || fs::symlink_metadata(directory))? {
                 Some(found) if found.is_dir() => {}
                 Some(_) => return Err(Failure::foreign(directory)),
@@ -89,12 +91,12 @@ impl Entry {
             }
         }
         let describe = |file: fs::DirEntry| Ok((file.file_name(), file.file_type()?));
-        let list = || fs::read_dir(&self.0)?.map(|file| describe(file?)).collect::<io::Result<Vec<_>>>();
+        let list = || fs::read_dir(&self.path)?.map(|file| describe(file?)).collect::<io::Result<Vec<_>>>();
         // `NotFound` may concern a file that was just renamed, so it counts as an empty listing.
-        let files = step("list", &self.0, list)?.unwrap_or_default();
-        let states = files.iter().map(|(name, kind)| match State::parse(&self.0, &name.to_string_lossy())? {
+        let files = step("list", &self.path, list)?.unwrap_or_default();
+        let states = files.iter().map(|(name, kind)| match State::parse(&self.path, &name.to_string_lossy())? {
             state if kind.is_file() => Ok(state),
-            _ => Err(Failure::foreign(&self.0.join(name))),
+            _ => Err(Failure::foreign(&self.path.join(name))),
         });
         states.collect::<Result<_>>().map(Some)
     }

@@ -15,7 +15,7 @@ use crate::directory::Directory;
 use crate::error::{self, Failure, NAME};
 use crate::mark::Mark;
 use crate::options::Options;
-use crate::protocol::{self, Holder};
+use crate::protocol::{self, Acquired, Holder};
 use crate::state::State;
 use crate::system;
 
@@ -140,13 +140,12 @@ impl Local {
 
     async fn start(directory: Option<PathBuf>, options: Options) -> Result<Self> {
         options.check().map_err(|failure| failure.during("open"))?;
-        let max_wait = options.request_limit.max(Duration::from_secs(10));
+        let (max_wait, may_grow) = (options.request_limit.max(MIN_OPEN_TIMEOUT), false);
         let shown = directory.clone().unwrap_or_else(|| Path::new("~").join(IN_HOME));
-        let open = move || match directory {
-            Some(directory) => Directory::open(&directory, false, options),
-            None => Directory::open(&default_directory()?, true, options),
-        };
-        let opened = run_blocking(&shown, &RequestLimit::new(max_wait, false), max_wait, open).await;
+        // Only the default directory must be private, because a named one may be shared on purpose.
+        let is_private = directory.is_none();
+        let open = move || Directory::open(&directory.map_or_else(default_directory, Ok)?, is_private, options);
+        let opened = run_blocking(&shown, &RequestLimit::new(max_wait, may_grow), max_wait, open).await;
         opened.map(|directory| Self(Arc::new(directory))).map_err(|failure| failure.during("open"))
     }
 
@@ -162,14 +161,18 @@ impl Local {
         answer.map_err(|failure| failure.during(operation))
     }
 
-    /// Tries once. Returns the grant, or as `Err` the token of the holder.
-    async fn attempt(&self, claim: &Claim) -> Result<Result<Grant, FencingToken>> {
+    /// Tries once.
+    async fn attempt(&self, claim: &Claim) -> Result<Tried> {
         let with_key = |error: Error| error.with_key(&claim.key);
         let ttl = Self::GUARANTEES.round_ttl(claim.lease.ttl(), NAME, "acquire").map_err(with_key)?;
         let (sent_at, owned) = (Moment::now(), claim.clone());
-        let token = self.request("acquire", move |directory| protocol::acquire(directory, &owned, ttl)).await;
-        let grant = |token| Grant::new(claim.clone(), sent_at, ttl).with_fencing_token(FencingToken::new(token));
-        Ok(token.map_err(with_key)?.map(grant).map_err(FencingToken::new))
+        let acquired = self.request("acquire", move |directory| protocol::acquire(directory, &owned, ttl)).await;
+        Ok(match acquired.map_err(with_key)? {
+            Acquired::Granted { token } => {
+                Tried::Granted(Grant::new(claim.clone(), sent_at, ttl).with_fencing_token(FencingToken::new(token)))
+            }
+            Acquired::Busy { holders_token } => Tried::Busy { holder: FencingToken::new(holders_token) },
+        })
     }
 
     async fn free(&self, operation: &'static str, key: &LockKey, of: Holder) -> Result<Release> {
@@ -206,15 +209,18 @@ impl Backend for Local {
     }
 
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
-        Ok(self.attempt(claim).await?.ok())
+        Ok(match self.attempt(claim).await? {
+            Tried::Granted(grant) => Some(grant),
+            Tried::Busy { .. } => None,
+        })
     }
 
     async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
         let mark = OnceLock::new();
         wait::poll(stop, self.0.options.poll_interval, || async {
             let holder = match self.attempt(claim).await? {
-                Ok(grant) => return Ok(Attempt::Granted(grant)),
-                Err(holder) => holder,
+                Tried::Granted(grant) => return Ok(Attempt::Granted(grant)),
+                Tried::Busy { holder } => holder,
             };
             stop.report_waiting();
             let is_overtaken = stop.report_holder(holder);
@@ -233,26 +239,32 @@ impl Backend for Local {
 
     async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
         let sent_at = Moment::now();
-        let owned = |one: &Renew<'_>| (one.grant.claim.key.clone(), holder(one.grant), one.ttl, one.last);
+        let owned = |one: &Renew<'_>| OwnedRenew {
+            key: one.grant.claim.key.clone(),
+            of: holder(one.grant),
+            ttl: one.ttl,
+            last: one.last,
+        };
         let requests: Vec<_> = batch.iter().map(owned).collect();
         let renew_all = move |directory: &Directory| {
-            let answers = requests.into_iter().map(|(key, of, ttl, last)| {
+            let answers = requests.into_iter().map(|OwnedRenew { key, of, ttl, last }| {
                 let ttl = Self::GUARANTEES.round_ttl(ttl, NAME, "renew")?;
                 let state =
                     protocol::renew(directory, &key, of, ttl, last).map_err(|failure| failure.during("renew"))?;
-                Ok((state.ok_or_else(lost)?, Renewal::new(sent_at, ttl)))
+                Ok(Renewed { state: state.ok_or_else(lost)?, renewal: Renewal::new(sent_at, ttl) })
             });
             Ok(answers.collect::<Vec<Result<_>>>())
         };
         let answers = self.request("renew", renew_all).await.unwrap_or_else(|error| vec![Err(error); batch.len()]);
 
+        // A delayed release is the last renewal of its lease, and only that must survive a power failure.
         let last = batch.iter().zip(&answers).filter(|(one, _)| one.last);
-        let states = last.filter_map(|(one, answer)| Some((one.grant.claim.key.clone(), answer.as_ref().ok()?.0)));
+        let states = last.filter_map(|(one, answer)| Some((one.grant.claim.key.clone(), answer.as_ref().ok()?.state)));
         let synced = self.sync(states.collect()).await;
         let answers = batch.iter().zip(answers).map(|(one, answer)| {
             let synced = if one.last { synced.clone() } else { Ok(()) };
             answer
-                .and_then(|(_, renewal)| synced.map(|()| renewal))
+                .and_then(|renewed| synced.map(|()| renewed.renewal))
                 .map_err(|error| error.with_key(&one.grant.claim.key))
         });
         answers.collect()
@@ -261,19 +273,23 @@ impl Backend for Local {
     async fn release(&self, grant: &Grant) -> Result<Release> {
         /// The holder cannot count the marks on its key. If there is any, it reports this many waiters.
         const WAITERS: u64 = 8;
-        /// If the lock was held for less than this, only one release in eight looks for a mark, to keep tight loops
-        /// fast.
+        /// A waiter takes a free lock with a single request.
+        const REQUESTS_TO_ACQUIRE: u8 = 1;
+        /// After a hold that is shorter than this, only some releases look for a mark, to keep tight loops fast.
         const SHORT_HOLD: Duration = Duration::from_millis(1);
+        const SHORT_HOLDS_PER_LOOK: u128 = 8;
 
         let (key, of) = (grant.claim.key.clone(), holder(grant));
-        let looks = grant.sent_at.saturating_add(SHORT_HOLD) < Moment::now() || grant.claim.id.bits().is_multiple_of(8);
+        let was_long = grant.sent_at.saturating_add(SHORT_HOLD) < Moment::now();
+        // Claim ids are random.
+        let looks_for_mark = was_long || grant.claim.id.bits().is_multiple_of(SHORT_HOLDS_PER_LOOK);
         let release = move |directory: &Directory| {
-            Ok((protocol::release(directory, &key, of)?, looks && Mark::exists(directory, &key)))
+            Ok((protocol::release(directory, &key, of)?, looks_for_mark && Mark::exists(directory, &key)))
         };
         let (answer, is_marked) =
             self.request("release", release).await.map_err(|error| error.with_key(&grant.claim.key))?;
         if is_marked {
-            grant.report_waiters(WAITERS, 1);
+            grant.report_waiters(WAITERS, REQUESTS_TO_ACQUIRE);
         }
         Ok(answer)
     }
@@ -324,6 +340,30 @@ impl Backend for Local {
         Ok(())
     }
 }
+
+/// The result of one attempt to acquire a lock.
+enum Tried {
+    Granted(Grant),
+    Busy { holder: FencingToken },
+}
+
+/// A [`Renew`] that can move to another thread.
+struct OwnedRenew {
+    key: LockKey,
+    of: Holder,
+    ttl: Duration,
+    last: bool,
+}
+
+#[derive(Clone)]
+struct Renewed {
+    /// The new state of the lock.
+    state: State,
+    renewal: Renewal,
+}
+
+/// The timeout for opening the directory, unless the request timeout is longer.
+const MIN_OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The default directory, relative to the home.
 const IN_HOME: &str = ".local/state/hasp/locks";

@@ -43,5 +43,5 @@ impl Mark {
 }
 
 fn open(directory: &Directory, key: &LockKey) -> Option<File> {
-    system::open(File::options().read(true), &entry_of(directory, key).0).ok()
+    system::open(File::options().read(true), &entry_of(directory, key).path).ok()
 }

@@ -25,8 +25,8 @@ use crate::error::{Failure, Result};
 use crate::record::Record;
 use crate::state::State;
 
-/// Returns the token of the grant, or as `Err` the holder's token if another claim holds the lock.
-pub(crate) fn acquire(directory: &Directory, claim: &Claim, ttl: Duration) -> Result<std::result::Result<u64, u64>> {
+/// Grants the lock if it is free. If `claim` holds it already, its lease does not get shorter.
+pub(crate) fn acquire(directory: &Directory, claim: &Claim, ttl: Duration) -> Result<Acquired> {
     let (entry, id) = (entry_of(directory, &claim.key), claim.id.bits());
     retry(directory, &entry, |state, now| {
         let Some(state) = state else {
@@ -35,7 +35,7 @@ pub(crate) fn acquire(directory: &Directory, claim: &Claim, ttl: Duration) -> Re
         let next = match state.remaining(now) {
             None => State::held(now.date.max(state.token + 1), id, now.plus(ttl)),
             Some(remaining) if state.belongs_to(id) => State::held(state.token, id, now.plus(ttl.max(remaining))),
-            Some(_) => return Ok(Step::Done(Err(state.token))),
+            Some(_) => return Ok(Step::Done(Acquired::Busy { holders_token: state.token })),
         };
         if !entry.replace(&state, &next)? {
             return Ok(Step::Again);
@@ -43,7 +43,7 @@ pub(crate) fn acquire(directory: &Directory, claim: &Claim, ttl: Duration) -> Re
         // Write the record even without a label, because a power failure may have emptied the file.
         let record = Record::new(&directory.options.prefix, claim.key.as_str(), next.token, claim.label.as_deref());
         entry.write(&next, &record).map_err(Failure::with_unknown_effect)?;
-        Ok(Step::Done(Ok(next.token)))
+        Ok(Step::Done(Acquired::Granted { token: next.token }))
     })
 }
 
@@ -58,12 +58,13 @@ pub(crate) fn renew(
 ) -> Result<Option<State>> {
     let entry = entry_of(directory, key);
     retry(directory, &entry, |state, now| {
-        let Some((state, hold)) = state.filter(|state| of.has(state)).and_then(|state| Some((state, state.hold?)))
-        else {
-            return Ok(Step::Done(None));
-        };
-        let ttl = state.remaining(now).map(|remaining| if last { ttl } else { ttl.max(remaining) });
-        let renewed = ttl.map(|ttl| State::held(state.token, hold.claim, now.plus(ttl)));
+        let Some(state) = state.filter(|state| of.has(state)) else { return Ok(Step::Done(None)) };
+        let Some(hold) = state.hold else { return Ok(Step::Done(None)) };
+        let renewed = state.remaining(now).map(|remaining| {
+            let ttl = if last { ttl } else { ttl.max(remaining) };
+            State::held(state.token, hold.claim, now.plus(ttl))
+        });
+        // A lease that has ended is released.
         let next = renewed.unwrap_or_else(|| State::free(state.token));
         Ok(if entry.replace(&state, &next)? { Step::Done(renewed) } else { Step::Again })
     })
@@ -117,6 +118,13 @@ pub(crate) fn list(directory: &Directory, shard: &Path) -> Result<Vec<LockKey>> 
     Ok(keys)
 }
 
+/// The answer of [`acquire`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Acquired {
+    Granted { token: u64 },
+    Busy { holders_token: u64 },
+}
+
 /// Whose lock a request may change.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Holder {
@@ -161,7 +169,7 @@ fn retry<T>(
             return Ok(answer);
         }
     }
-    Err(Failure::contended(&entry.0))
+    Err(Failure::contended(&entry.path))
 }
 
 /// Returns the state of a held lock, with its remaining time and the content of its file.

@@ -4,26 +4,33 @@
 /// The prefix and the key, each on a line. If the holder has a label, its token, the label's length in bytes and the
 /// label follow, separated by spaces. Each grant overwrites the file from its start, so older bytes may follow.
 #[derive(Debug)]
-pub(crate) struct Record(pub(crate) Vec<u8>);
+pub(crate) struct Record {
+    pub(crate) bytes: Vec<u8>,
+}
 
 impl Record {
     pub(crate) fn new(prefix: &str, key: &str, token: u64, label: Option<&str>) -> Self {
         let label = label.map(|label| format!("{token} {} {label}\n", label.len())).unwrap_or_default();
-        Self(format!("{prefix}\n{key}\n{label}").into_bytes())
+        Self { bytes: format!("{prefix}\n{key}\n{label}").into_bytes() }
     }
 
     pub(crate) fn prefix_and_key(&self) -> Option<(&str, &str)> {
-        Some((str::from_utf8(self.part(0)?).ok()?, str::from_utf8(self.part(1)?).ok()?))
+        let mut parts = self.parts();
+        let (prefix, key) = (parts.next()?, parts.next()?);
+        Some((str::from_utf8(prefix).ok()?, str::from_utf8(key).ok()?))
     }
 
     /// Returns the label, if it is that of the grant with `token`.
     pub(crate) fn label(&self, token: u64) -> Option<String> {
-        let rest = String::from_utf8_lossy(self.part(2)?);
+        let mut parts = self.parts();
+        let (_prefix, _key, rest) = (parts.next()?, parts.next()?, parts.next()?);
+        let rest = String::from_utf8_lossy(rest);
         let (length, label) = rest.strip_prefix(&format!("{token} "))?.split_once(' ')?;
         Some(label.get(..length.parse().ok()?)?.to_owned())
     }
 
-    fn part(&self, index: usize) -> Option<&[u8]> {
-        self.0.splitn(3, |byte| *byte == b'\n').nth(index)
+    /// The prefix, the key, and the rest.
+    fn parts(&self) -> impl Iterator<Item = &[u8]> {
+        self.bytes.splitn(3, |byte| *byte == b'\n')
     }
 }

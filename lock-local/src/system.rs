@@ -31,6 +31,10 @@ const FILE_SYSTEMS: [(&str, u32); 8] = [
     ("overlayfs", 0x794c_7630),
 ];
 
+/// Bits of a file's mode.
+const WRITABLE_BY_GROUP_OR_OTHERS: u32 = 0o022;
+const STICKY: u32 = 0o1000;
+
 /// Takes a shared `flock` without waiting. It lasts until the file is closed.
 pub(crate) fn try_lock_shared(file: &File) -> bool {
     flock(file, FlockOperation::NonBlockingLockShared).is_ok()
@@ -106,11 +110,11 @@ pub(crate) fn prepare(directory: &Path, is_private: bool) -> Result<Access> {
         .create(directory)
         .map_err(|error| failed("create the directory", error))?;
 
-    let number = statfs(directory).map_err(|error| failed("examine", error.into()))?.filesystem_type().0 as u32;
-    if FILE_SYSTEMS.iter().all(|(_, known)| *known != number) {
+    let file_system = statfs(directory).map_err(|error| failed("examine", error.into()))?.filesystem_type().0 as u32;
+    if FILE_SYSTEMS.iter().all(|(_, known)| *known != file_system) {
         return refused(format!(
-            "is on a network, FUSE or unknown file system (type {number:#x}), where a lock could have two holders; use \
-             a directory on one of {}, or a store with a server",
+            "is on a network, FUSE or unknown file system (type {file_system:#x}), where a lock could have two \
+             holders; use a directory on one of {}, or a store with a server",
             FILE_SYSTEMS.map(|(name, _)| name).join(", ")
         ));
     }
@@ -118,10 +122,10 @@ pub(crate) fn prepare(directory: &Path, is_private: bool) -> Result<Access> {
     if is_private && found.uid() != geteuid().as_raw() {
         return refused(format!("belongs to user {}, not to this user; change its owner with `chown`", found.uid()));
     }
-    if is_private && found.mode() & 0o022 != 0 {
+    if is_private && found.mode() & WRITABLE_BY_GROUP_OR_OTHERS != 0 {
         return refused("can be changed by other users; make it private with `chmod 700`".to_owned());
     }
-    if found.mode() & 0o1000 != 0 {
+    if found.mode() & STICKY != 0 {
         return refused("has the sticky bit, like `/tmp`; give the locks their own directory".to_owned());
     }
     let all = AccessFlags::R_OK | AccessFlags::W_OK | AccessFlags::X_OK;

@@ -156,6 +156,7 @@ impl Backend for Memory {
         let mut entry = QueueEntry { memory: self, claim, queued };
         stop.report_waiting();
         loop {
+            // Only the first waiter gets a time.
             let ends = self.table_for_request("acquire", Some(&claim.key))?.watch(
                 &claim.key,
                 entry.queued.ticket,
@@ -263,7 +264,11 @@ fn check_ttl(ttl: Duration, operation: &'static str, key: &LockKey) -> Result<()
 
 fn outage(operation: &'static str, key: Option<&LockKey>) -> Error {
     let message = "the store is down for a test; end the outage with `set_outage(false)`";
-    key.into_iter().fold(Error::new(ErrorKind::Unavailable, Effect::None, NAME, operation, message), Error::with_key)
+    let error = Error::new(ErrorKind::Unavailable, Effect::None, NAME, operation, message);
+    match key {
+        Some(key) => error.with_key(key),
+        None => error,
+    }
 }
 
 fn abandoned(claim: &Claim) -> Error {

@@ -39,11 +39,17 @@ pub(crate) struct Queue {
     waiters: BTreeMap<Ticket, Waiter>,
     /// The same waiters by owner, because all exclusive waiters of an owner get the lock together.
     by_owner: BTreeSet<(Owner, Ticket)>,
-    /// The waiter that has a timer for the end of the hold, and the time of that timer.
-    watch: Option<(Ticket, Moment)>,
+    timer: Option<Timer>,
     /// How many waiters the operations so far have accessed. Tests measure the work with it.
     #[cfg(test)]
     pub(crate) accesses: u64,
+}
+
+/// The timer that one waiter has for the end of the hold.
+#[derive(Clone, Copy, Debug)]
+struct Timer {
+    waiter: Ticket,
+    fires_at: Moment,
 }
 
 impl Queue {
@@ -94,19 +100,20 @@ impl Queue {
 
     /// Records that this waiter sets a timer for the end of the hold. Returns `false` if it is not the first waiter.
     pub(crate) fn watch(&mut self, ticket: Ticket, ends: Moment) -> bool {
-        let first = self.waiters.first_key_value().is_some_and(|(first, _)| *first == ticket);
-        if first {
-            self.watch = Some((ticket, ends));
+        let is_first = self.waiters.first_key_value().is_some_and(|(first, _)| *first == ticket);
+        if is_first {
+            self.timer = Some(Timer { waiter: ticket, fires_at: ends });
         }
-        first
+        is_first
     }
 
     /// Wakes the first waiter, unless its timer fires at `ends` or earlier.
     pub(crate) fn ensure_watched(&mut self, ends: Moment) {
         self.count_access();
         let Some((&first, waiter)) = self.waiters.first_key_value() else { return };
-        if self.watch.is_none_or(|(ticket, until)| ticket != first || until > ends) {
-            self.watch = Some((first, ends));
+        let fires_in_time = self.timer.is_some_and(|timer| timer.waiter == first && timer.fires_at <= ends);
+        if !fires_in_time {
+            self.timer = Some(Timer { waiter: first, fires_at: ends });
             waiter.recheck.notify_one();
         }
     }

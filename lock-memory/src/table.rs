@@ -195,7 +195,7 @@ impl Entry {
             hold.expire(now);
         }
         self.hold.take_if(|hold| hold.ends().is_none());
-        while let Some(first) = self.queue.pop_if(|claim| self.hold.as_ref().is_none_or(|hold| hold.admits(claim))) {
+        while let Some(first) = self.pop_admitted() {
             self.deliver(first, now, last_token);
             while let Some(writer) = self.hold.as_ref().and_then(Hold::writer)
                 && let Some(next) = self.queue.pop_of(writer)
@@ -206,6 +206,11 @@ impl Entry {
         if let Some(ends) = self.hold.as_ref().and_then(Hold::makes_room_at) {
             self.queue.ensure_watched(ends);
         }
+    }
+
+    /// Removes and returns the first waiter, if the lock is free or its holders admit that waiter.
+    fn pop_admitted(&mut self) -> Option<Waiter> {
+        self.queue.pop_if(|claim| self.hold.as_ref().is_none_or(|hold| hold.admits(claim)))
     }
 
     /// Grants the lock to a waiter. If the grant cannot be delivered, the waiter has left, and this releases the lock

@@ -18,7 +18,7 @@ fn a_new_key_removes_old_states_but_no_recent_or_held_one() {
     store.release(&store.hold(recent));
     pass(DAY / 2);
     store.hold(new);
-    assert_eq!([free, ended, held, recent].map(|key| store.entry(key).0.exists()), [false, false, true, true]);
+    assert_eq!([free, ended, held, recent].map(|key| store.entry(key).path.exists()), [false, false, true, true]);
     assert!(store.hold(free).token > old.token);
 }
 
@@ -42,7 +42,7 @@ fn one_new_key_removes_only_a_few_and_several_remove_all() {
         store.hold(key);
     }
     pass(DAY * 2);
-    let left = || old.iter().filter(|key| store.entry(key).0.exists()).count();
+    let left = || old.iter().filter(|key| store.entry(key).path.exists()).count();
     store.hold(&new[0]);
     assert_eq!(left(), old.len() - EXAMINED);
     for key in &new[1..] {
@@ -74,7 +74,7 @@ fn a_large_shard_is_cleaned_less_often_and_more_thoroughly() {
     assert!(steps.iter().min().unwrap() * 2 < *steps.iter().max().unwrap(), "{steps:?}");
 
     pass(DAY * 2);
-    let left = || old.iter().filter(|key| store.entry(key).0.exists()).count();
+    let left = || old.iter().filter(|key| store.entry(key).path.exists()).count();
     let mut cleaned = (0..500).map(|_| steps_of_a_new_key()).map(|_| left()).skip_while(|left| *left == old.len());
     assert_eq!(cleaned.next(), Some(old.len() - 4 * EXAMINED));
     assert!(cleaned.any(|left| left == 0));
@@ -111,7 +111,7 @@ fn a_token_does_not_go_back_when_a_stopped_creator_brings_back_an_old_state() {
         assert_eq!(others.hold("key").token, START.plus(TTL).date + 1);
         pass(DAY * 2);
         others.hold(&others.neighbours("key").next().unwrap());
-        fs::create_dir(others.entry("key").0).unwrap();
+        fs::create_dir(others.entry("key").path).unwrap();
         fs::write(others.entry("key").file(&State::free(START.date)), "hasp\nkey\n").unwrap();
     };
     assert!(stopped_before("examine", meanwhile, || store.hold("key")).token > START.plus(TTL).date + 1);

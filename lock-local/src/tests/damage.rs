@@ -32,7 +32,7 @@ fn a_foreign_file_beside_a_state_is_an_error_until_it_is_removed() {
     let store = Store::new();
     let held = store.hold("key");
     for name in ["notes.txt", "v1.0.5.free", "v1.0000000000000000.-5.free", "v1.0000000000000000.5.free~"] {
-        let file = store.entry("key").0.join(name);
+        let file = store.entry("key").path.join(name);
         fs::write(&file, "").unwrap();
         let error = error_of(store.acquire("key"));
         assert!(error.to_string().contains(&format!("`{}` is in the place of a lock", file.display())), "{error}");
@@ -66,7 +66,7 @@ fn a_link_in_the_place_of_a_state_a_key_or_a_shard_is_not_followed() {
 #[test]
 fn other_files_in_the_directory_are_left_alone() {
     let store = Store::new();
-    let shard = store.entry("key").0.parent().unwrap().to_owned();
+    let shard = store.entry("key").path.parent().unwrap().to_owned();
     for directory in [store.directory.path.join("empty"), shard.join("empty")] {
         fs::create_dir_all(directory).unwrap();
     }
@@ -86,7 +86,7 @@ fn after_the_directory_is_deleted_the_holder_has_lost_and_all_clients_agree_agai
     assert!(store.hold("key").token > first.token);
     assert!(!store.renew(&first, TTL));
     let new_client = Directory::open(&store.directory.path, false, Options::new()).unwrap();
-    assert_eq!(protocol::acquire(&new_client, &first.claim, TTL).unwrap().ok(), None);
+    assert_eq!(protocol::acquire(&new_client, &first.claim, TTL).unwrap().token(), None);
 }
 
 #[test]
@@ -96,5 +96,5 @@ fn the_next_grant_repairs_a_file_that_a_power_failure_has_emptied() {
     let entry = store.entry("key");
     fs::write(entry.file(&store.state("key").unwrap()), "").unwrap();
     let held = store.hold("key");
-    assert_eq!(protocol::list(&store.directory, entry.0.parent().unwrap()).unwrap(), [held.claim.key]);
+    assert_eq!(protocol::list(&store.directory, entry.path.parent().unwrap()).unwrap(), [held.claim.key]);
 }

@@ -52,7 +52,7 @@ fn a_lock_is_written_in_format_1() {
         name.replace_range(3..19, "00c0ffee00c0ffee");
         (name, fs::read_to_string(file).unwrap())
     };
-    protocol::acquire(&store.directory, &claim, TTL).unwrap().unwrap();
+    protocol::acquire(&store.directory, &claim, TTL).unwrap().token().unwrap();
     assert_eq!(stored(), (HELD.to_owned(), CONTENT.to_owned()));
     protocol::release(&store.directory, &claim.key, Holder::Claim(claim.id.bits())).unwrap();
     assert_eq!(stored().0, "v1.00c0ffee00c0ffee.1800000000000000.free");

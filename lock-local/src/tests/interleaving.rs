@@ -63,7 +63,7 @@ impl World {
         self.a_is_done.set(self.a_is_done.get() || matches!(act, ReleaseLater | Free | Abandon));
         match act {
             Acquire => {
-                if let Ok(token) = protocol::acquire(directory, &self.a, TTL).unwrap() {
+                if let Some(token) = protocol::acquire(directory, &self.a, TTL).unwrap().token() {
                     self.token_of_a.set(token);
                     rely(Held { token, ..a }, TTL);
                 }
@@ -101,7 +101,7 @@ impl World {
 
     /// The store has each lease on which a client relies, so there is at most one. Each new grant has a greater token.
     fn check(&self) {
-        let files = fs::read_dir(self.store.entry(KEY).0).into_iter().flatten();
+        let files = fs::read_dir(self.store.entry(KEY).path).into_iter().flatten();
         let parse = |file: io::Result<fs::DirEntry>| {
             State::parse(Path::new(""), file.unwrap().file_name().to_str().unwrap()).unwrap()
         };
@@ -216,7 +216,7 @@ fn a_late_release_leaves_the_next_grant_of_its_claim_alone() {
     let store = Store::new();
     let first = store.hold(KEY);
     pass(TTL);
-    assert!(protocol::acquire(&store.directory, &first.claim, TTL).unwrap().ok() > Some(first.token));
+    assert!(protocol::acquire(&store.directory, &first.claim, TTL).unwrap().token() > Some(first.token));
     assert_eq!(store.release(&first), Release::NotHeld);
     assert_eq!(store.remaining(KEY), Some(TTL));
 }

@@ -22,7 +22,7 @@ use crate::clock::Time;
 use crate::directory::Directory;
 use crate::entry::Entry;
 use crate::error::Result;
-use crate::protocol::{self, Holder};
+use crate::protocol::{self, Acquired, Holder};
 use crate::{Options, state::State};
 
 const TTL: Duration = Duration::from_secs(10);
@@ -102,7 +102,7 @@ impl Store {
     /// Tries with a new claim, and returns the grant.
     fn acquire(&self, key: &str) -> Result<Option<Held>> {
         let claim = fixed_claim(key, TTL);
-        Ok(protocol::acquire(&self.directory, &claim, TTL)?.ok().map(|token| Held { claim, token }))
+        Ok(protocol::acquire(&self.directory, &claim, TTL)?.token().map(|token| Held { claim, token }))
     }
 
     fn hold(&self, key: &str) -> Held {
@@ -124,7 +124,9 @@ impl Store {
     /// Other keys in the shard of `key`. Creating one cleans that shard.
     fn neighbours(&self, key: &str) -> impl Iterator<Item = String> {
         let entry = self.entry(key);
-        (0..).map(|number| format!("n{number}")).filter(move |other| self.entry(other).0.parent() == entry.0.parent())
+        (0..)
+            .map(|number| format!("n{number}"))
+            .filter(move |other| self.entry(other).path.parent() == entry.path.parent())
     }
 }
 
@@ -148,4 +150,14 @@ fn error_of<T: std::fmt::Debug>(result: Result<T>) -> Error {
 fn tree(directory: &Path) -> Vec<PathBuf> {
     let children = fs::read_dir(directory).into_iter().flatten().map(|child| child.unwrap().path());
     children.flat_map(|child| tree(&child).into_iter().chain([child])).collect()
+}
+
+impl Acquired {
+    /// The token, if the lock was granted.
+    const fn token(self) -> Option<u64> {
+        match self {
+            Self::Granted { token } => Some(token),
+            Self::Busy { .. } => None,
+        }
+    }
 }
