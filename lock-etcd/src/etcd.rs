@@ -32,23 +32,33 @@ const ENTER_ATTEMPTS: u32 = 3;
 ///   `<prefix><name>/<client>-<claim>`. The value is the claim, followed by `:label` if the claim has one.
 /// - `<prefix><name>/~<size>.<client>` is the entry of a permit, or of a reader if the size is 0. Further claims of the
 ///   same client append `-<number>` or `-<claim>`.
-/// - `<prefix>%leases/...` has one key per lease. The deletion of that key shows the client that the lease has ended.
-/// - `<prefix>%undone/...` has one key for each claim that was abandoned while one of its requests could still arrive.
-///   The key lives as long as its lease.
+/// - `<prefix>%leases/<client>/<lease>` is the *marker* of a lease. Its deletion shows the client that the lease has
+///   ended.
+/// - `<prefix>%undone/<lease>-<claim>` is the *tombstone* of a claim that was abandoned while one of its requests could
+///   still arrive. It makes those requests fail.
 ///
-/// Clients, leases and claims are written in hex. The key with the smallest create revision holds the lock, and that
-/// revision is the fencing token. Go's `concurrency.Mutex`, `etcdctl lock` and the Lock service use the same order,
-/// so they share the lock if they call it `<prefix><name>`, with the name [as it is written](crate::Names). A user
-/// needs readwrite on the prefix.
+/// A *claim* is one attempt to acquire a lock. Clients, leases and claims are written in hex. Markers and tombstones
+/// have empty values. Every key ends with its lease. `force_release` refuses to delete a key without a lease, because
+/// that is another program's data.
+///
+/// The key with the smallest create revision holds the lock, and that revision is the fencing token. Go's
+/// `concurrency.Mutex`, `etcdctl lock` and the Lock service use the same order. So they share the lock as writers if
+/// they call it `<prefix><name>`, with the name [as it is written](crate::Names). A user needs readwrite on the prefix.
+///
+/// A waiter watches the key before its own. It also checks its position at least every 8 s, in case an event is lost.
 ///
 /// A reader holds the lock as soon as no older key is a writer's. For a permit, the number of older keys must also be
-/// below the size of its semaphore.
+/// below the size of its semaphore. So a reader, or a permit with a larger size, can overtake a waiting permit. That
+/// does not delay the waiting permit, which may then share the lock with more holders than its own size allows.
 ///
 /// # Leases
 ///
 /// Renewed grants with the same ttl share one lease, the session. If the session is revoked, all of these locks are
 /// lost at once, and their guards report it. A fixed grant has its own lease. The server counts a ttl in whole seconds,
 /// so a ttl is rounded up. The server grants at least one and a half times its election timeout: 2 s with its defaults.
+///
+/// A new lock inherits the deadline of its session. So it may start with about two thirds of its ttl, or with less
+/// after an election. By default, an election restarts every ttl, which also prolongs a delayed release.
 ///
 /// `Locks::shutdown` revokes the sessions that no other `Locks` uses. Without a shutdown, they expire after their ttl.
 ///
@@ -102,6 +112,10 @@ impl Etcd {
     /// answer must agree. After the first answer, the others have one request timeout. This backend never accepts
     /// another cluster afterwards, so create a new one after a restore that changes the cluster's id.
     ///
+    /// If an endpoint later answers with another id, the backend logs a warning and tries the next one. If none is
+    /// left, the call fails with `Unavailable`. If most endpoints answer with another id for a whole ttl, calls fail
+    /// with `Rejected`, which ends `elect`. A backend whose options name the cluster keeps trying.
+    ///
     /// Each endpoint gets its own client, because a single client for all of them would send a share of the requests to
     /// a member that is down.
     ///
@@ -111,7 +125,8 @@ impl Etcd {
     ///   control characters, or the secrets cannot be used.
     /// - `Unavailable` if no member answers within the connect timeout, or if the endpoints lead to different clusters
     ///   and none has a majority.
-    /// - `Rejected` if the user may not read below the prefix, or if the endpoints lead to `etcd grpc-proxy`.
+    /// - `Rejected` if the user may not read below the prefix, or if the endpoints lead to `etcd grpc-proxy`. Its reply
+    ///   to a keep-alive does not prove a renewal. A proxy that only forwards, such as `etcd gateway`, works.
     ///
     /// # Cancel safety
     ///

@@ -38,10 +38,14 @@ pub struct EtcdOptions {
     pub connect_limit: Duration,
     /// The client's own options: user and password, TLS, keep-alive. Unless set, the client disconnects from a member
     /// that is silent for 15 s while a request waits. `with_require_leader` is always on, so that a member without a
-    /// leader reports it. An expired token is always replaced, whatever `with_auto_token_refresh` says.
+    /// leader reports it. An expired token is always replaced, whatever `with_auto_token_refresh` says. Held locks are
+    /// lost unless that login succeeds before their deadlines.
+    ///
+    /// Keep the ping interval at 5 s or more, because etcd closes a connection that pings more often.
     pub client: ConnectOptions,
     /// The id of the cluster that keeps the locks; endpoints that lead to another one are refused. Unless set, the
-    /// endpoints that answer at the start decide. `etcdctl endpoint status -w fields` prints it as `ClusterID`.
+    /// endpoints that answer at the start decide. `etcdctl endpoint status -w fields` prints it as `ClusterID`, in
+    /// decimal. The messages of this crate show it in hex.
     pub cluster_id: Option<u64>,
     /// A login that the program can replace while it runs; see [`with_secrets`](Self::with_secrets).
     pub secrets: Option<Secrets>,
@@ -119,7 +123,11 @@ impl EtcdOptions {
     ///
     /// Set user and password together. A client or CA certificate needs `https://` endpoints and the feature `tls`.
     /// [`client`](Self::client) must then have no `TlsOptions` beyond `with_enabled_roots`. The client trusts the
-    /// system's CAs only if the secrets have no CA certificate.
+    /// system's CAs only if the secrets have no CA certificate. To trust a self-signed certificate, pass it as the CA
+    /// certificate.
+    ///
+    /// The secrets are reloaded for each new auth token, and whenever a failed connection is replaced. The client
+    /// library reconnects with the old certificates for as long as they work.
     #[must_use]
     pub fn with_secrets(mut self, secrets: Secrets) -> Self {
         self.secrets = Some(secrets);

@@ -26,7 +26,7 @@ pub(crate) const CONNECTION_TIMEOUT: Duration = Duration::from_secs(4);
 pub struct ZooKeeperOptions {
     /// The path that contains the paths of all locks; `/hasp` unless set. All clients of a lock must use the same
     /// prefix. With an empty prefix, locks are directly below the root, or below the path at the end of the connect
-    /// string.
+    /// string. The prefix must not be the path of another program's lock.
     pub prefix: String,
     /// How nodes are named; as Curator names them unless set.
     pub naming: Naming,
@@ -57,7 +57,11 @@ pub struct ZooKeeperOptions {
     ///
     /// Set its connection timeout to about a tenth of the session timeout; it is 4 s in the default connector. No reply
     /// may take longer than that. A connector of your own starts with the client library's default of two fifths, so a
-    /// lease could end before the client leaves a silent server.
+    /// lease could end before the client leaves a silent server. For the same reason, 4 s is too long for a ttl below
+    /// 8 s.
+    ///
+    /// So that a slow reply has most of the connection timeout, each session sends a `sync` every 600 ms. If you set a
+    /// request timeout, it does so every 3 s.
     ///
     /// The longest lease is half of the session timeout. The servers' tick must be at most half of the session timeout
     /// too. By default, servers grant no session that is shorter than two ticks.
@@ -150,9 +154,12 @@ impl ZooKeeperOptions {
     /// Takes each login from `secrets`. Set user and password together; they are sent as a `digest`, in addition to the
     /// connector's credentials. A client or CA certificate needs `with_tls`.
     ///
-    /// Sessions keep their earlier digests. With `Acls::creator_all()`, the secrets are also reloaded every 3 s, and a
-    /// new digest is added to the ACLs of the prefix and its locks. Once a claim has entered a queue, `NoAuth` is
-    /// `Unavailable`, because new secrets may arrive soon.
+    /// The secrets are reloaded for each connection, and after each `NoAuth`. Sessions keep their earlier digests. With
+    /// `Acls::creator_all()`, the secrets are also reloaded every 3 s, and a new digest is added to the ACLs of the
+    /// prefix and its locks.
+    ///
+    /// A server accepts any digest, so a wrong password shows only at the first lock, as `Rejected`. Once a claim has
+    /// entered a queue, `NoAuth` is `Unavailable`, because new secrets may arrive soon.
     #[must_use]
     pub fn with_secrets(mut self, secrets: Secrets) -> Self {
         self.secrets = Some(secrets);
@@ -163,7 +170,8 @@ impl ZooKeeperOptions {
     /// [secrets](Self::with_secrets). Without a CA certificate, the client trusts the system's CAs.
     ///
     /// A session reaches each server through a port of this process on 127.0.0.1, which serves no other client. A
-    /// connector with SASL cannot use that port, so it needs its own TLS instead.
+    /// connector with SASL cannot use that port, so use `Connector::with_tls` instead, and put `tcp+tls://` before each
+    /// host. That adds aws-lc to rustls, so a program that also uses ring must install a provider for rustls.
     #[cfg(feature = "tls-no-provider")]
     #[must_use]
     pub fn with_tls(mut self) -> Self {

@@ -26,13 +26,31 @@ const NAME: &str = "zookeeper";
 /// share one session, unless there are thousands of locks or waiters. When a session ends, its locks are lost, and
 /// later claims get a new session. See also the [guarantees](crate#guarantees).
 ///
+/// A waiter also checks its predecessor at least every 8 s, in case an event is lost. An unsuccessful `try_acquire`
+/// briefly has a node in the queue, which can make a concurrent try fail too.
+///
 /// Readers and permits wait in the same queue, and are served in its order. A reader watches the nearest writer before
-/// it. A permit that waits at a full semaphore watches the whole queue.
+/// it. A permit that waits at a full semaphore watches the whole queue, so each change of the queue wakes it. Each new
+/// reader or permit lists the whole queue, so the total cost grows with the square of the number of holders.
+///
+/// # Sessions
+///
+/// A session runs on the tokio runtime that created it, or on the keeper's thread if the `Locks` has one. If that
+/// runtime stops, the session's locks are lost at their deadlines. Without `Locks::shutdown`, a session lives until its
+/// timeout.
+///
+/// The backend opens another session after about 6,500 locks with short names, or about 1,000 waiters. One transaction
+/// lists all nodes of a session when it ends, and a server cannot restart if that is too long.
+///
+/// With several hosts, the backend checks after each connection that they belong to one ensemble. It uses the ensemble
+/// of the majority, and logs a warning about the other hosts. If the hosts disagree and there is no majority, calls
+/// fail with `Unavailable`. They also fail if only a minority answers, and the backend does not recognise their
+/// ensemble. If a session reconnects and most hosts belong to another ensemble, its locks are lost.
 ///
 /// # Nodes
 ///
-/// A claim's node is `<prefix>/<key>/<name><sequence>`. [`Naming`](crate::Naming) describes the name. The node's data
-/// is the claim's label.
+/// A *claim* is one attempt to acquire a lock. Its node is `<prefix>/<key>/<name><sequence>`.
+/// [`Naming`](crate::Naming) describes the name. The node's data is the claim's label.
 ///
 /// The key is one segment. Letters, digits, `-_~:@+=,;!` and a dot that is not the first byte stay as they are. Every
 /// other byte is written `%XX`.
@@ -41,6 +59,15 @@ const NAME: &str = "zookeeper";
 /// removes when they are empty. A client that creates more than 32 of them in a minute deletes the further ones itself.
 /// Before 3.5.1 there are no containers, so the paths are persistent and stay. With kazoo's naming they are always
 /// persistent, because a kazoo `Lock` creates its path only once.
+///
+/// The check of the ensemble briefly creates the ephemeral node `<prefix>/%marker-<random>`. If the prefix does not
+/// exist yet, that node is below its nearest ancestor.
+///
+/// Another program's persistent node with a name such as `block-0000000001` looks like a holder, and blocks the lock.
+/// `force_release` refuses to delete it.
+///
+/// The sequence number of a lock's path overflows after 2,147,483,647 claims, and further claims fail with `Rejected`.
+/// Deleting the empty path resets the number. Fencing tokens still grow.
 ///
 /// # Examples
 ///
