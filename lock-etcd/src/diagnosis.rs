@@ -216,6 +216,7 @@ fn diagnose_status(status: &Status, server: &str) -> Diagnosis {
 fn known_refusal(message: &str, server: &str) -> Option<Diagnosis> {
     use ErrorKind as K;
 
+    // Each row has the server's words, the kind of the error, what is wrong with the server, and the remedy.
     const REFUSALS: &[(&[&str], ErrorKind, &str, &str)] = &[
         (&[NO_LEADER], K::Unavailable, "has no leader", "check that a majority of the members is up and connected"),
         (&["not a primary lessor", "etcdserver: not leader"], K::Unavailable, "is no longer the leader", "try again"),

@@ -42,7 +42,7 @@ pub(crate) use self::keep_alive::KeepAlive;
 use self::vote::Vote;
 pub(crate) use self::watch::{ActiveWatch, WatchEvent, Watched};
 use self::window::Window;
-use crate::error::{Failure, OTHER_CLUSTER};
+use crate::error::{EndpointFailure, Failure, OTHER_CLUSTER};
 use crate::options::Timeouts;
 
 /// How the revoke of a lease has ended.
@@ -52,9 +52,21 @@ pub(crate) struct Revoked {
     pub(crate) may_still_arrive: bool,
 }
 
+/// What the server says about the ttl of a lease.
+pub(crate) struct LeaseTtl {
+    /// None if there is no such lease.
+    pub(crate) remaining: Option<Duration>,
+    /// The ttl that the server has granted, in seconds.
+    pub(crate) granted: i64,
+}
+
+/// The id in a header that names no cluster or no member.
+const NO_ID: u64 = 0;
+
 pub(crate) struct Endpoints {
     cluster: Arc<Cluster>,
     clients: Vec<EndpointClient>,
+    /// The index of the client that gets the requests. Elsewhere, such an index is called `at`.
     current: AtomicUsize,
     answered: Notify,
     expects_new_secrets: AtomicBool,
@@ -148,6 +160,11 @@ impl Endpoints {
         self.cluster.request_timeout.grown()
     }
 
+    /// Whether the request timeout has grown, because the cluster answers late.
+    pub(crate) fn is_slow(&self) -> bool {
+        self.grown_timeout().is_some()
+    }
+
     pub(crate) fn window(&self) -> &Window {
         &self.cluster.window
     }
@@ -209,19 +226,22 @@ impl Endpoints {
             async move { lease.revoke(id).await }
         };
         let answer = self.call_idempotent(&request).await.map(drop);
-        let has_ended = answer.as_ref().err().is_none_or(Failure::had_no_effect);
-        Revoked { answer, may_still_arrive: !has_ended || sent.load(Ordering::Relaxed) > 1 }
+        let is_uncertain = answer.as_ref().is_err_and(|failure| !failure.had_no_effect());
+        let was_repeated = sent.load(Ordering::Relaxed) > 1;
+        Revoked { answer, may_still_arrive: is_uncertain || was_repeated }
     }
 
-    /// Returns the remaining and the granted ttl of a lease, in seconds. The remaining ttl is negative if there is no
-    /// such lease.
-    pub(crate) async fn time_to_live(&self, id: i64) -> Result<(i64, i64), Failure> {
+    pub(crate) async fn time_to_live(&self, id: i64) -> Result<LeaseTtl, Failure> {
         self.call_idempotent(&|parts: &ClientParts| {
             let mut lease = parts.connection.lease.clone();
             async move { lease.time_to_live(id, None).await }
         })
         .await
-        .map(|answer| (answer.ttl(), answer.granted_ttl()))
+        .map(|answer| LeaseTtl {
+            // The server sends a negative ttl if there is no such lease.
+            remaining: u64::try_from(answer.ttl()).ok().map(Duration::from_secs),
+            granted: answer.granted_ttl(),
+        })
     }
 
     /// Watches for deletions from now on.
@@ -254,11 +274,11 @@ impl Endpoints {
     }
 
     /// Continues with one endpoint of the chosen cluster.
-    fn adopt(&self, Vote { cluster_id, mut answers }: Vote) {
+    fn adopt(&self, Vote { cluster_id, mut ballots }: Vote) {
         self.cluster.id.get_or_init(|| cluster_id);
-        answers.retain(|(at, header)| self.clients[*at].membership.check(Some(header)).is_ok());
-        let (chosen, _) = fastrand::choice(answers).expect("an endpoint has named the chosen cluster");
-        self.current.store(chosen, Ordering::Relaxed);
+        ballots.retain(|ballot| self.clients[ballot.at].membership.check(Some(&ballot.header)).is_ok());
+        let chosen = fastrand::choice(ballots).expect("an endpoint has named the chosen cluster");
+        self.current.store(chosen.at, Ordering::Relaxed);
     }
 
     /// Connects to all endpoints at once, and waits for the first connection.
@@ -271,7 +291,7 @@ impl Endpoints {
         while let Some((client, outcome)) = pending.next().await {
             match outcome.unwrap_or(Err(Failure::NotConnected(self.timeouts.connect))) {
                 Ok(()) => return Ok(()),
-                Err(failure) => failures.push((Arc::clone(client.name()), failure)),
+                Err(failure) => failures.push(EndpointFailure { endpoint: Arc::clone(client.name()), failure }),
             }
         }
         Err(Failure::of_all(failures))
@@ -351,7 +371,7 @@ impl Endpoints {
             if is_last || !failure.is_outage() || !failure.had_no_effect() {
                 return Err(failure.after(tried, name));
             }
-            tried.push((Arc::clone(name), failure));
+            tried.push(EndpointFailure { endpoint: Arc::clone(name), failure });
         }
     }
 
@@ -360,7 +380,7 @@ impl Endpoints {
     async fn await_connection(
         &self,
         at: usize,
-        tried: &[(Arc<str>, Failure)],
+        tried: &[EndpointFailure],
         end: Moment,
     ) -> (usize, Result<Arc<ClientParts>, Failure>) {
         let limit = self.request_timeout();
@@ -368,7 +388,8 @@ impl Endpoints {
             tokio::time::sleep(self.configured_timeout() / 4).await;
             let mut pending = FuturesUnordered::new();
             for (other, client) in self.clients.iter().enumerate() {
-                if other != at && client.existing().is_some() && tried.iter().all(|(name, _)| name != client.name()) {
+                let was_tried = tried.iter().any(|earlier| earlier.endpoint == *client.name());
+                if other != at && client.existing().is_some() && !was_tried {
                     pending.push(client.parts().map(move |parts| (other, parts)));
                 }
             }

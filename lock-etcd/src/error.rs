@@ -47,33 +47,41 @@ pub(crate) enum Failure {
     /// A refusal that counts as an outage. Either the server does not let us read its cluster id, and so may belong to
     /// a cluster with other users, or a later login may succeed.
     Unidentified(Box<Self>),
-    /// What is wrong with the secrets of the options, and what to do.
-    Secrets(&'static str, &'static str),
+    /// The secrets of the options cannot be used.
+    Secrets { problem: &'static str, remedy: &'static str },
     /// The endpoint is `etcd grpc-proxy`.
     GrpcProxy,
     /// This failure has left it unknown whether an earlier write was applied.
     AfterWrite(Box<Self>),
     /// At the start, these endpoints named these clusters, and none has a majority.
     Disagreement(Vec<(Arc<str>, u64)>),
-    /// The failure at each endpoint that was tried, with the endpoint's name. The last one decides the kind and the
-    /// effect, because the requests to the others had no effect.
-    AtEndpoints(Vec<(Arc<str>, Self)>),
+    /// The failure at each endpoint that was tried. The last one decides the kind and the effect, because the requests
+    /// to the others had no effect.
+    AtEndpoints(Vec<EndpointFailure>),
+}
+
+/// A failure, and the name of the endpoint at which it happened.
+#[derive(Debug)]
+pub(crate) struct EndpointFailure {
+    pub(crate) endpoint: Arc<str>,
+    pub(crate) failure: Failure,
 }
 
 impl Failure {
     /// Combines the failures of endpoints that were tried at the same time. A refusal decides the kind of the error.
-    pub(crate) fn of_all(mut failures: Vec<(Arc<str>, Self)>) -> Self {
-        failures.sort_by_key(|(_, failure)| (failure.is_rejection(), failure.is_refusal()));
+    pub(crate) fn of_all(mut failures: Vec<EndpointFailure>) -> Self {
+        // Rejections come last, and other refusals before them.
+        failures.sort_by_key(|EndpointFailure { failure, .. }| (failure.is_rejection(), failure.is_refusal()));
         Self::AtEndpoints(failures)
     }
 
     /// Adds this failure at `endpoint` to the failures at the endpoints before it. A lease that has ended has ended on
     /// every member, so that failure stays as it is.
-    pub(crate) fn after(self, mut tried: Vec<(Arc<str>, Self)>, endpoint: &Arc<str>) -> Self {
+    pub(crate) fn after(self, mut tried: Vec<EndpointFailure>, endpoint: &Arc<str>) -> Self {
         if matches!(self, Self::LeaseGone) {
             return self;
         }
-        tried.push((Arc::clone(endpoint), self));
+        tried.push(EndpointFailure { endpoint: Arc::clone(endpoint), failure: self });
         Self::AtEndpoints(tried)
     }
 
@@ -83,8 +91,8 @@ impl Failure {
     }
 
     /// Accepts an unidentified refusal as our cluster's answer once more than half of all `endpoints` have refused.
-    pub(crate) fn confirmed_by_majority(self, tried: &[(Arc<str>, Self)], endpoints: usize) -> Self {
-        let refusals = 1 + tried.iter().filter(|(_, failure)| failure.is_unidentified()).count();
+    pub(crate) fn confirmed_by_majority(self, tried: &[EndpointFailure], endpoints: usize) -> Self {
+        let refusals = 1 + tried.iter().filter(|earlier| earlier.failure.is_unidentified()).count();
         match self {
             Self::Unidentified(refusal) if refusals > endpoints / 2 => *refusal,
             other => other,
@@ -94,7 +102,7 @@ impl Failure {
     /// Turns a refused certificate into an outage, so that callers retry until new secrets arrive. A refused password
     /// is already an outage at this point.
     pub(crate) fn until_new_secrets(self) -> Self {
-        if self.diagnose("").kind == ErrorKind::Rejected { Self::Unidentified(Box::new(self)) } else { self }
+        if self.classify().kind == ErrorKind::Rejected { Self::Unidentified(Box::new(self)) } else { self }
     }
 
     pub(crate) fn is_transport_error(&self) -> bool {
@@ -112,7 +120,7 @@ impl Failure {
 
     /// Whether this is a refusal of the kind `Rejected`, such as a wrong password or a missing permission.
     pub(crate) fn is_rejection(&self) -> bool {
-        self.is_refusal() && self.diagnose("").kind == ErrorKind::Rejected
+        self.is_refusal() && self.classify().kind == ErrorKind::Rejected
     }
 
     pub(crate) fn has_no_leader(&self) -> bool {
@@ -147,13 +155,13 @@ impl Failure {
 
     /// Whether another endpoint may succeed. A lease that has ended has ended on every member.
     pub(crate) fn is_outage(&self) -> bool {
-        let diagnosis = self.diagnose("");
+        let diagnosis = self.classify();
         !matches!(self, Self::LeaseGone) && (diagnosis.is_endpoint_fault || diagnosis.kind == ErrorKind::Unavailable)
     }
 
     /// Whether the request was certainly not applied, so that it may be sent again.
     pub(crate) fn had_no_effect(&self) -> bool {
-        self.diagnose("").effect == Effect::None
+        self.classify().effect == Effect::None
     }
 
     /// Whether the message of the last server contains one of these `words`.
@@ -162,12 +170,18 @@ impl Failure {
             Self::Client(ClientError::GRpcStatus(status)) | Self::Connect(ClientError::GRpcStatus(status)) => {
                 words.iter().any(|word| status.message().contains(word))
             }
-            Self::AtEndpoints(tried) => tried.last().is_some_and(|(_, last)| last.message_contains(words)),
+            Self::AtEndpoints(tried) => tried.last().is_some_and(|last| last.failure.message_contains(words)),
             Self::AfterWrite(failure) => failure.message_contains(words),
             _ => false,
         }
     }
 
+    /// The diagnosis for a caller that does not read its text, so the server needs no name.
+    fn classify(&self) -> Diagnosis {
+        self.diagnose("")
+    }
+
+    /// Explains the failure. `server` is how the text names the server.
     fn diagnose(&self, server: &str) -> Diagnosis {
         match self {
             Self::Client(error) => diagnose(error, server),
@@ -227,7 +241,7 @@ impl Failure {
                 OTHER_CLUSTER,
             ),
             Self::Unidentified(refusal) => Diagnosis { kind: ErrorKind::Unavailable, ..refusal.diagnose(server) },
-            Self::Secrets(problem, remedy) => Diagnosis::new(
+            Self::Secrets { problem, remedy } => Diagnosis::new(
                 ErrorKind::InvalidInput,
                 Effect::None,
                 format!("the secrets for {server} {problem}"),
@@ -250,7 +264,7 @@ impl Failure {
             }
             Self::AtEndpoints(tried) => {
                 let mut diagnoses: Vec<_> =
-                    tried.iter().map(|(endpoint, failure)| failure.diagnose(endpoint)).collect();
+                    tried.iter().map(|EndpointFailure { endpoint, failure }| failure.diagnose(endpoint)).collect();
                 let problems: Vec<_> = diagnoses.iter().map(|diagnosis| &*diagnosis.problem).collect();
                 let problem = problems.join(", ");
                 let last = diagnoses.pop().expect("at least one endpoint was tried");
@@ -262,13 +276,13 @@ impl Failure {
     fn into_source(self) -> Option<ClientError> {
         match self {
             Self::Client(source) | Self::Connect(source) => Some(source),
-            Self::AtEndpoints(mut tried) => tried.pop()?.1.into_source(),
+            Self::AtEndpoints(mut tried) => tried.pop()?.failure.into_source(),
             Self::Unidentified(failure) | Self::AfterWrite(failure) => failure.into_source(),
             Self::NotConnected(_)
             | Self::Timeout(_)
             | Self::OtherCluster { .. }
             | Self::Disagreement(_)
-            | Self::Secrets(..)
+            | Self::Secrets { .. }
             | Self::GrpcProxy
             | Self::LeaseGone
             | Self::LeaseUnproven

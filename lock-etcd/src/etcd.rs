@@ -12,6 +12,7 @@ use crate::endpoints::{self, Cluster, Endpoints};
 use crate::error::{Failure, NAME, explain, invalid};
 use crate::guarantees::{self, whole_seconds};
 use crate::keys::{self, Layout};
+use crate::lease_ids::NO_LEASE;
 use crate::leases::{Leases, explain_without_effect};
 use crate::options::Timeouts;
 use crate::recipe::{ClaimKeys, GrantState, Position, QueueEntry, Releases, WaitOutcome, delete, grant, renewal};
@@ -176,7 +177,9 @@ impl Etcd {
         let (cluster_id, has_secrets) = (options.cluster_id, options.secrets.is_some());
         let limit = RequestLimit::new(options.request_limit, options.has_default_request_timeout());
         let layout = Layout::new(options)?;
-        let endpoints = Arc::new(open(Cluster::new(cluster_id, layout.markers("connect"), limit), timeouts));
+        // No client is named `connect`, so this key is below the prefix and belongs to no lock or lease.
+        let probe_key = layout.markers("connect");
+        let endpoints = Arc::new(open(Cluster::new(cluster_id, probe_key, limit), timeouts));
         let leases = Arc::new(Leases::new(Arc::clone(&endpoints), layout.clone()));
         let etcd = Self { endpoints, layout, leases, claim_keys: Arc::default(), releases: Releases::default() };
         etcd.reach_cluster(Moment::now().saturating_add(timeouts.connect)).await?;
@@ -231,7 +234,7 @@ impl Etcd {
                 Err(Failure::LeaseGone) if tried < ENTER_ATTEMPTS => self.leases.mark_lost(&entry.lease),
                 Err(Failure::LeaseUnproven) if tried < ENTER_ATTEMPTS => {}
                 Err(failure) if failure.had_no_effect() => {
-                    // Keep the lease after an outage, because the driver repeats the claim, which then reuses it.
+                    // Keep the lease after an outage, because `Locks` repeats the claim, which then reuses it.
                     if !failure.is_outage() {
                         self.leases.revoke_fixed(&entry.lease).await;
                     }
@@ -334,7 +337,7 @@ impl Etcd {
     /// Puts the tombstones first, so that no request of the claim can take effect any more, and then deletes the keys
     /// that earlier requests have put. A full server refuses the tombstones but accepts the deletions.
     async fn undo(&self, queue: &str, claim: &Claim, seconds: i64) -> Result<Undone, Failure> {
-        let named = self.leases.possible_leases(claim, seconds);
+        let own_leases = self.leases.possible_leases(claim, seconds);
         let mut undone = Undone::Settled;
         let mut put_tombstone = async |lease| match self.put_tombstone(claim, lease).await {
             Err(failure) if failure.is_full() => {
@@ -343,14 +346,14 @@ impl Etcd {
             }
             put => put,
         };
-        for lease in &named {
+        for lease in &own_leases {
             put_tombstone(*lease).await?;
         }
         let stem = keys::stem(queue, claim.mode);
         let queued = self.endpoints.get(stem.as_bytes(), GetOptions::new().with_prefix()).await?;
         for found in queued.kvs().iter().filter(|kv| keys::belongs_to(claim.id, kv.value())) {
             // Another client may have put this key, under a lease that we do not know.
-            if found.lease() != 0 && !named.contains(&found.lease()) {
+            if found.lease() != NO_LEASE && !own_leases.contains(&found.lease()) {
                 put_tombstone(found.lease()).await?;
             }
             delete(&self.endpoints, found.key(), found.create_revision()).await?;
@@ -420,7 +423,8 @@ impl Backend for Etcd {
             let lease = state.lease();
             // If the key was already gone, the same claim may hold the lock again, under a lease with the same id.
             let id_may_be_reused = || lease.is_used() || lease.is_lost() || lease.may_have_ended();
-            if matches!(deleted, Ok(true)) || !id_may_be_reused() {
+            let was_held = matches!(deleted, Ok(true));
+            if was_held || !id_may_be_reused() {
                 self.leases.revoke_fixed(&lease).await;
             }
             self.leases.end_retired().await;

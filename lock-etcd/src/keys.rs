@@ -109,9 +109,10 @@ pub(crate) struct Ranges {
 impl Ranges {
     pub(crate) fn of(queue: &str) -> Self {
         // `:` follows `9`.
-        let [first, start, end] = ["", "~0", "~:"].map(|name| format!("{queue}{name}").into_bytes());
-        let writers = [Range { start: first, end: start.clone() }, Range { start: end.clone(), end: end_of(queue) }];
-        Self { holds: Range { start, end }, writers }
+        let holds = Range { start: format!("{queue}~0").into_bytes(), end: format!("{queue}~:").into_bytes() };
+        let below = Range { start: queue.into(), end: holds.start.clone() };
+        let above = Range { start: holds.end.clone(), end: end_of(queue) };
+        Self { holds, writers: [below, above] }
     }
 }
 
@@ -133,9 +134,10 @@ pub(crate) fn stem(queue: &str, mode: Mode) -> Cow<'_, str> {
 /// The mode of a key with this name in its queue. It agrees with [`Ranges`] on which keys are writers.
 pub(crate) fn mode(name: &[u8]) -> Mode {
     let digits = name.strip_prefix(b"~").unwrap_or_default().iter().take_while(|byte| byte.is_ascii_digit());
-    let append =
-        |size: Option<u16>, digit: &u8| size.unwrap_or(0).saturating_mul(10).saturating_add((digit - b'0').into());
-    Mode::from_stored_size(digits.fold(None, |size, digit| Some(append(size, digit))))
+    let digits = digits.map(|digit| u16::from(digit - b'0'));
+    // A writer's name has no such digits, and so no size.
+    let size = digits.reduce(|size, digit| size.saturating_mul(10).saturating_add(digit));
+    Mode::from_stored_size(size)
 }
 
 /// The key that a client uses in a queue, for one claim after another.

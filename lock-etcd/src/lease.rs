@@ -12,6 +12,7 @@ use lock_core::backend::wait::Turn;
 use tokio::sync::Notify;
 
 use crate::endpoints::KeepAlive;
+use crate::error::Failure;
 
 /// How many abandoned claims one lease may have. After that, new claims use a new lease, and the tombstones end with
 /// the old one.
@@ -21,8 +22,6 @@ const MAX_TOMBSTONES: u32 = 1_000;
 const KEYS_PER_CHECK: usize = 128;
 
 /// A lease on the server, and what we know about it.
-///
-/// All renewed grants with the same ttl share a session; a fixed grant has its own lease.
 #[derive(Debug)]
 pub(crate) struct Lease {
     pub(crate) id: i64,
@@ -30,7 +29,7 @@ pub(crate) struct Lease {
     pub(crate) seconds: i64,
     /// The ttl that the server granted.
     pub(crate) granted: Duration,
-    pub(crate) is_session: bool,
+    kind: LeaseKind,
     /// Taken for each keep-alive, so that only one is in flight.
     pub(crate) keep_alive_turn: Turn,
     liveness: Mutex<Liveness>,
@@ -41,6 +40,36 @@ pub(crate) struct Lease {
     lost: LossSignal,
     subscribers: Mutex<LossSubscribers>,
     uses: AtomicUsize,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LeaseKind {
+    /// The lease that all renewed grants with the same ttl share.
+    Session,
+    /// The own lease of one fixed grant.
+    Fixed,
+}
+
+/// What the answer to a transaction shows about the last keep-alive before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Proof {
+    /// No keep-alive has been answered yet. The ttl counts from the creation of the lease, which went through consensus
+    /// and so needs no proof.
+    NotNeeded,
+    /// Both were answered in the same raft term, so the ttl counts from the keep-alive.
+    SameTerm,
+    /// The terms are not known to be the same, so the keep-alive does not count.
+    OtherTerm,
+}
+
+impl Proof {
+    /// Fails if there is a keep-alive that does not count.
+    pub(crate) const fn check(self) -> Result<(), Failure> {
+        match self {
+            Self::NotNeeded | Self::SameTerm => Ok(()),
+            Self::OtherTerm => Err(Failure::LeaderChanged),
+        }
+    }
 }
 
 /// What is known about the lease's remaining life.
@@ -82,17 +111,17 @@ impl Drop for LeaseUse {
 /// The signals to fire when the lease has ended.
 #[derive(Debug, Default)]
 struct LossSubscribers {
-    last: u64,
+    last_id: u64,
     signals: HashMap<u64, LossSignal>,
 }
 
 impl Lease {
-    pub(crate) fn new(id: i64, seconds: i64, granted: Duration, is_session: bool, sent_at: Moment) -> Self {
+    pub(crate) fn new(id: i64, seconds: i64, granted: Duration, kind: LeaseKind, sent_at: Moment) -> Self {
         Self {
             id,
             seconds,
             granted,
-            is_session,
+            kind,
             keep_alive_turn: Turn::default(),
             liveness: Mutex::new(Liveness { since: sent_at, kept: None }),
             kept_alive: Notify::new(),
@@ -103,6 +132,10 @@ impl Lease {
             subscribers: Mutex::default(),
             uses: AtomicUsize::new(0),
         }
+    }
+
+    pub(crate) fn is_session(&self) -> bool {
+        self.kind == LeaseKind::Session
     }
 
     /// Whether a claim or a grant uses the lease.
@@ -133,19 +166,18 @@ impl Lease {
         self.kept_alive.notified().await;
     }
 
-    /// Counts a keep-alive if a later transaction was answered in the same raft `term`. Returns false if the terms
-    /// differ.
+    /// Counts a keep-alive if a later transaction was answered in the same raft `term`.
     ///
     /// A leader that was stopped and replaced can restart a ttl in its own memory when it resumes, without the cluster
     /// knowing. If the terms are the same, the leader that restarted the ttl was still the leader.
     /// `endpoints/keep_alive.rs` has the proof.
-    pub(crate) fn prove(&self, kept: Option<KeepAlive>, term: u64) -> bool {
-        let Some(kept) = kept else { return true };
-        if kept.term == Some(term) {
-            let mut liveness = self.liveness();
-            liveness.since = liveness.since.max(kept.sent_at);
+    pub(crate) fn prove(&self, kept: KeepAlive, term: u64) -> Proof {
+        if kept.term != Some(term) {
+            return Proof::OtherTerm;
         }
-        kept.term == Some(term)
+        let mut liveness = self.liveness();
+        liveness.since = liveness.since.max(kept.sent_at);
+        Proof::SameTerm
     }
 
     /// When the next keep-alive is due: a third of the ttl after the last one.
@@ -211,7 +243,7 @@ impl Lease {
         self.lost.fired().await;
     }
 
-    /// Fires `signal` when the lease is lost. Returns the number for [`unsubscribe`](Self::unsubscribe).
+    /// Fires `signal` when the lease is lost. Returns the id for [`unsubscribe`](Self::unsubscribe).
     fn subscribe(&self, signal: &LossSignal) -> u64 {
         let mut subscribers = self.subscribers();
         // `mark_lost` fires `lost` before it takes this mutex. So either this check sees the loss, or `mark_lost` sees
@@ -219,14 +251,14 @@ impl Lease {
         if self.is_lost() {
             signal.fire();
         }
-        subscribers.last += 1;
-        let number = subscribers.last;
-        subscribers.signals.insert(number, signal.clone());
-        number
+        subscribers.last_id += 1;
+        let subscriber_id = subscribers.last_id;
+        subscribers.signals.insert(subscriber_id, signal.clone());
+        subscriber_id
     }
 
-    fn unsubscribe(&self, number: u64) {
-        self.subscribers().signals.remove(&number);
+    fn unsubscribe(&self, subscriber_id: u64) {
+        self.subscribers().signals.remove(&subscriber_id);
     }
 
     fn liveness(&self) -> MutexGuard<'_, Liveness> {
@@ -242,18 +274,18 @@ impl Lease {
 #[derive(Debug)]
 pub(crate) struct LossSubscription {
     pub(crate) used: LeaseUse,
-    number: u64,
+    subscriber_id: u64,
 }
 
 impl LossSubscription {
     pub(crate) fn new(used: LeaseUse, signal: &LossSignal) -> Self {
-        Self { number: used.subscribe(signal), used }
+        Self { subscriber_id: used.subscribe(signal), used }
     }
 }
 
 impl Drop for LossSubscription {
     fn drop(&mut self) {
-        self.used.unsubscribe(self.number);
+        self.used.unsubscribe(self.subscriber_id);
     }
 }
 
@@ -262,7 +294,7 @@ mod tests {
     use super::*;
 
     fn lease(id: i64) -> Arc<Lease> {
-        Arc::new(Lease::new(id, 30, Duration::from_secs(30), true, Moment::now()))
+        Arc::new(Lease::new(id, 30, Duration::from_secs(30), LeaseKind::Session, Moment::now()))
     }
 
     #[test]
@@ -278,13 +310,13 @@ mod tests {
         let made = lease.alive_since();
         let kept =
             |seconds, term| KeepAlive { sent_at: made.saturating_add(Duration::from_secs(seconds)), term: Some(term) };
-        lease.prove(lease.last_keep_alive(), 7);
         lease.note_keep_alive(kept(2, 7));
-        lease.prove(lease.last_keep_alive(), 8);
+        let last = lease.last_keep_alive().unwrap();
+        assert_eq!(lease.prove(last, 8), Proof::OtherTerm);
         assert_eq!(lease.alive_since(), made, "another leader may not know of the keep-alive");
-        lease.prove(lease.last_keep_alive(), 7);
+        assert_eq!(lease.prove(last, 7), Proof::SameTerm);
         assert_eq!(lease.alive_since(), kept(2, 7).sent_at);
-        lease.prove(Some(kept(1, 7)), 7);
+        lease.prove(kept(1, 7), 7);
         assert_eq!(lease.alive_since(), kept(2, 7).sent_at, "a late answer does not set the clock back");
     }
 }

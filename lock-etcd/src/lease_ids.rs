@@ -4,6 +4,12 @@ use std::collections::VecDeque;
 
 use lock_core::backend::ClaimId;
 
+/// The id that the server shows for a key without a lease.
+pub(crate) const NO_LEASE: i64 = 0;
+
+/// Spreads neighbouring offsets over all ids. It is 2^64 divided by the golden ratio, as in Fibonacci hashing.
+const SPREAD: u64 = 0x9E37_79B9_7F4A_7C15;
+
 /// How many revokes without a certain end are remembered. Beyond that, the oldest is taken to have ended.
 const MAX_AVOIDED: usize = 4_096;
 
@@ -53,10 +59,10 @@ pub(crate) fn random_id() -> i64 {
 fn series(claim: ClaimId, seconds: i64) -> impl Iterator<Item = i64> {
     // A ttl has fewer than 2^32 seconds, so each pair of an index and a ttl has its own offset from the claim.
     let offsets = (0_u64..).map(move |index| index << 32 | seconds as u64);
-    offsets.map(move |offset| positive((claim.bits() as u64).wrapping_add(offset.wrapping_mul(0x9E37_79B9_7F4A_7C15))))
+    offsets.map(move |offset| positive((claim.bits() as u64).wrapping_add(offset.wrapping_mul(SPREAD))))
 }
 
-/// Lease ids are positive; zero means no lease.
+/// Makes a lease id from any bits. It must be above [`NO_LEASE`].
 fn positive(bits: u64) -> i64 {
     i64::try_from(bits >> 1).map_or(1, |id| id.max(1))
 }

@@ -14,11 +14,12 @@ use tokio::task::JoinHandle;
 use crate::endpoints::{ActiveWatch, Endpoints, Revoked, WatchEvent, Watched};
 use crate::error::{Failure, explain};
 use crate::keys::{self, Layout};
-use crate::lease::{Lease, LeaseUse};
+use crate::lease::{Lease, LeaseKind, LeaseUse, Proof};
 use crate::lease_ids::{FixedIds, random_id};
 
-/// The pause before the watch is started again. It doubles with each failed start, up to the second value.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
+/// The pause before the watch is started again. It doubles with each failed start, up to [`LONGEST_PAUSE`].
+const SHORTEST_PAUSE: Duration = Duration::from_millis(100);
+const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(crate) struct Leases {
@@ -76,7 +77,7 @@ impl Leases {
             table.retired.extend(table.sessions.remove(&seconds));
         }
         // Revoke unused old sessions while creating the new one, so that no claim waits behind their keys.
-        let (made, ()) = join(self.create(random_id(), seconds, true), self.end_retired()).await;
+        let (made, ()) = join(self.create(random_id(), seconds, LeaseKind::Session), self.end_retired()).await;
         let session = made?;
         let table = &mut *self.table();
         // If this took longer than the turn lasts, another caller may have created a session too.
@@ -95,7 +96,7 @@ impl Leases {
         let known = self.table().all.get(&id).and_then(Weak::upgrade);
         match known.filter(|lease| !lease.is_lost() && !lease.may_have_ended()) {
             Some(lease) => Ok(LeaseUse::of(&lease)),
-            None => self.create(id, seconds, false).await,
+            None => self.create(id, seconds, LeaseKind::Fixed).await,
         }
     }
 
@@ -119,7 +120,7 @@ impl Leases {
             loop {
                 lease.next_keep_alive().await;
                 let is_new = lease.last_keep_alive().is_some_and(|kept| kept.sent_at >= started);
-                if is_new || lease.is_session && self.endpoints.grown_timeout().is_some() {
+                if is_new || (lease.is_session() && self.endpoints.is_slow()) {
                     break;
                 }
             }
@@ -135,8 +136,8 @@ impl Leases {
     pub(crate) async fn restart(&self, lease: &Arc<Lease>) -> Result<(), Failure> {
         self.keep_alive(lease).await?;
         let read = || TxnOp::get(self.marker(lease), Some(GetOptions::new().with_count_only()));
-        let (_, is_proven) = await_proof(lease, self.endpoints.read_txn(|| Txn::new().and_then([read()]))).await?;
-        if is_proven { Ok(()) } else { Err(Failure::LeaderChanged) }
+        let (_, proof) = await_proof(lease, self.endpoints.read_txn(|| Txn::new().and_then([read()]))).await?;
+        proof.check()
     }
 
     /// Waits until a third of a lease's ttl has passed. If several callers wait, one of them gets the turn to send the
@@ -178,11 +179,11 @@ impl Leases {
     /// Revokes a fixed lease that is no longer needed, and does nothing for a session. If the revoke fails, the lease
     /// ends with its ttl. Its id is [avoided](FixedIds) at once, and stays so if the future is dropped.
     pub(crate) fn revoke_fixed(&self, lease: &Lease) -> impl Future<Output = ()> {
-        if !lease.is_session {
+        if !lease.is_session() {
             self.table().fixed_ids.avoid(lease.id);
         }
         async move {
-            if lease.is_session {
+            if lease.is_session() {
                 return;
             }
             let Revoked { answer, may_still_arrive } = self.endpoints.revoke(lease.id).await;
@@ -206,7 +207,7 @@ impl Leases {
             return table.fixed_ids.possible(claim.id, seconds);
         }
         let sessions = table.all.values().filter_map(Weak::upgrade);
-        sessions.filter(|lease| lease.is_session && lease.seconds == seconds).map(|lease| lease.id).collect()
+        sessions.filter(|lease| lease.is_session() && lease.seconds == seconds).map(|lease| lease.id).collect()
     }
 
     pub(crate) fn note_tombstone(&self, lease: i64) {
@@ -290,15 +291,15 @@ impl Leases {
         }
     }
 
-    async fn create(self: &Arc<Self>, id: i64, seconds: i64, is_session: bool) -> Result<LeaseUse, Failure> {
+    async fn create(self: &Arc<Self>, id: i64, seconds: i64, kind: LeaseKind) -> Result<LeaseUse, Failure> {
         let sent_at = Moment::now();
         let granted = self.endpoints.grant(id, seconds).await;
         // The lease exists if the reply to an earlier request was lost, or if the same claim comes again.
-        let is_known = granted.as_ref().is_err_and(Failure::is_existing_lease);
-        let granted = if is_known { self.endpoints.time_to_live(id).await?.1 } else { granted? };
+        let existed = granted.as_ref().is_err_and(Failure::is_existing_lease);
+        let granted = if existed { self.endpoints.time_to_live(id).await?.granted } else { granted? };
         let granted = u64::try_from(granted).map_err(|_negative| Failure::UnexpectedAnswer("a negative ttl"))?;
-        let lease = Arc::new(Lease::new(id, seconds, Duration::from_secs(granted), is_session, sent_at));
-        if is_known {
+        let lease = Arc::new(Lease::new(id, seconds, Duration::from_secs(granted), kind, sent_at));
+        if existed {
             self.restart(&lease).await?;
         }
         let mut table = self.table();
@@ -378,7 +379,7 @@ impl Drop for Leases {
 /// Watches all leases of a client through their markers. A marker is a key that is attached to a lease, so the server
 /// deletes it when the lease ends.
 async fn watch_markers(leases: Weak<Leases>) {
-    let mut pause = PAUSES.0;
+    let mut pause = SHORTEST_PAUSE;
     while let Some(strong) = leases.upgrade() {
         let (endpoints, markers) = (Arc::clone(&strong.endpoints), strong.layout.markers(&strong.instance));
         // Check after the watch has started, so that no loss is missed between the two.
@@ -391,7 +392,7 @@ async fn watch_markers(leases: Weak<Leases>) {
             Ok(ActiveWatch { mut events, at, signal }) => {
                 // No waiter depends on this signal.
                 drop(signal);
-                pause = PAUSES.0;
+                pause = SHORTEST_PAUSE;
                 loop {
                     match events.next().await {
                         WatchEvent::Started { .. } => {}
@@ -400,30 +401,32 @@ async fn watch_markers(leases: Weak<Leases>) {
                             leases.note_deletions(&message);
                         }
                         WatchEvent::Ended => break,
-                        WatchEvent::Failed(_) => break endpoints.rotate(at),
+                        WatchEvent::Failed { .. } => break endpoints.rotate(at),
                     }
                 }
             }
             Err(failure) => {
                 let error = explain(failure, "watch");
                 tracing::debug!(%error, "the watch on the leases failed; starting it again");
-                pause = (pause * 2).min(PAUSES.1);
+                pause = (pause * 2).min(LONGEST_PAUSE);
             }
         }
         // An answer to any request shows that the outage is over.
-        let _answered_or_late = join(timeout(pause, endpoints.next_answer()), tokio::time::sleep(PAUSES.0)).await;
+        let _answered_or_late = join(timeout(pause, endpoints.next_answer()), tokio::time::sleep(SHORTEST_PAUSE)).await;
     }
 }
 
-/// Waits for an answer that went through consensus. Also returns whether it proves the last keep-alive of this lease.
-pub(crate) async fn await_proof<F>(lease: &Lease, answer: F) -> Result<(TxnResponse, bool), Failure>
+/// Waits for an answer that went through consensus. Also returns what it proves about the lease's last keep-alive.
+pub(crate) async fn await_proof<F>(lease: &Lease, answer: F) -> Result<(TxnResponse, Proof), Failure>
 where
     F: Future<Output = Result<TxnResponse, Failure>>,
 {
+    // Read before the request is sent, because its answer proves nothing about a later keep-alive.
     let kept = lease.last_keep_alive();
     let answer = answer.await?;
     let term = answer.header().ok_or(Failure::UnexpectedAnswer("no header"))?.raft_term();
-    Ok((answer, lease.prove(kept, term)))
+    let proof = kept.map_or(Proof::NotNeeded, |kept| lease.prove(kept, term));
+    Ok((answer, proof))
 }
 
 /// The error of a request that precedes the claim's first write, and so has no effect on the lock.

@@ -11,6 +11,7 @@ use lock_core::{Advice, Effect, Error, ErrorKind, FencingToken, LockKey, Mode, R
 use crate::endpoints::Endpoints;
 use crate::error::{Failure, NAME, explain};
 use crate::keys::{self, Layout};
+use crate::lease_ids::NO_LEASE;
 use crate::recipe::delete;
 
 /// How many keys one request reads.
@@ -44,15 +45,15 @@ fn describe(queue: &str, holders: &[KeyValue]) -> Inspection {
 /// The time until the last lease of the holders ends. None if there is no holder, or one has no lease.
 async fn remaining(endpoints: &Endpoints, holders: &[KeyValue]) -> Result<Option<Duration>, Failure> {
     let leases = Vec::from_iter(holders.iter().map(KeyValue::lease).collect::<BTreeSet<_>>());
-    if leases.contains(&0) {
+    if leases.contains(&NO_LEASE) {
         return Ok(None);
     }
-    let mut longest = -1;
+    let mut longest = None;
     for leases in leases.chunks(IN_FLIGHT) {
         let ttls = try_join_all(leases.iter().map(|lease| endpoints.time_to_live(*lease))).await?;
-        longest = ttls.into_iter().fold(longest, |longest, (remaining, _)| longest.max(remaining));
+        longest = longest.max(ttls.iter().filter_map(|ttl| ttl.remaining).max());
     }
-    Ok(u64::try_from(longest).ok().map(Duration::from_secs))
+    Ok(longest)
 }
 
 pub(crate) async fn list(endpoints: &Endpoints, layout: &Layout, prefix: &str) -> Result<Vec<LockKey>> {
@@ -94,7 +95,7 @@ pub(crate) async fn force_release(
         return Ok(Release::NotHeld);
     }
     // Every client attaches its entry to a lease.
-    if holders.iter().any(|kv| kv.lease() == 0) {
+    if holders.iter().any(|kv| kv.lease() == NO_LEASE) {
         let message = "a key under this name has no lease, so it is data of another program and not a lock; \
                        use another name or prefix, or delete that key with `etcdctl`";
         return Err(Error::new(ErrorKind::Rejected, Effect::None, NAME, "force_release", message).with_key(key));

@@ -45,8 +45,11 @@ use self::renewal::{BatchItem, IndexedRenewal};
 use crate::endpoints::Endpoints;
 use crate::error::{Failure, explain};
 use crate::keys;
-use crate::lease::{Lease, LeaseUse};
+use crate::lease::{Lease, LeaseUse, Proof};
 use crate::leases::{Leases, await_proof};
+
+/// The create revision that a comparison finds for a key that does not exist.
+const ABSENT: i64 = 0;
 
 /// About how many bytes a transaction needs for a read, a comparison or a deletion, besides the key.
 const BYTES_PER_OPERATION: usize = 8;
@@ -87,8 +90,10 @@ impl<'a> QueueEntry<'a> {
             return self.after_refusal(&answer).await;
         }
         let revision = revision(&answer)?;
+        let newest_two = answer::queue(&answer)?;
         // The newest key is ours.
-        Ok(Position::after(answer::queue(&answer)?.kvs().get(1), revision, revision))
+        let before_ours = newest_two.kvs().get(1);
+        Ok(Position::after(before_ours, revision, revision))
     }
 
     /// Step 1 of a try: takes the lock if the queue is empty; otherwise changes nothing.
@@ -97,7 +102,7 @@ impl<'a> QueueEntry<'a> {
             return shared.try_enter().boxed().await;
         }
         // This compares every key of the queue, so it is true if the queue is empty.
-        let empty = Compare::create_revision(self.queue, CompareOp::Equal, 0).with_prefix();
+        let empty = Compare::create_revision(self.queue, CompareOp::Equal, ABSENT).with_prefix();
         let list = TxnOp::get(self.queue, Some(GetOptions::new().with_limit(1)));
         let answer = self.enter_if(&[empty], &[list], &[]).await?;
         let revision = revision(&answer)?;
@@ -112,7 +117,7 @@ impl<'a> QueueEntry<'a> {
     }
 
     fn is_absent(&self) -> Compare {
-        Compare::create_revision(&*self.key, CompareOp::Equal, 0)
+        Compare::create_revision(&*self.key, CompareOp::Equal, ABSENT)
     }
 
     /// Puts our key and runs the reads in `then`, if the `conditions` are true and the claim was not abandoned. If not,
@@ -125,7 +130,7 @@ impl<'a> QueueEntry<'a> {
     ) -> Result<TxnResponse, Failure> {
         let puts_marker = !self.lease.is_marked();
         let enter = self.leases.endpoints.txn(|| {
-            let alive = Compare::create_revision(&*self.tombstone, CompareOp::Equal, 0);
+            let not_abandoned = Compare::create_revision(&*self.tombstone, CompareOp::Equal, ABSENT);
             let value = keys::value(self.claim.id, self.claim.label.as_deref());
             let under = || Some(PutOptions::new().with_lease(self.lease.id));
             let mut puts = vec![TxnOp::put(&*self.key, value, under())];
@@ -135,7 +140,7 @@ impl<'a> QueueEntry<'a> {
             puts.extend_from_slice(then);
             let reads =
                 [TxnOp::get(&*self.tombstone, Some(GetOptions::new().with_keys_only())), TxnOp::get(&*self.key, None)];
-            let conditions: Vec<_> = conditions.iter().cloned().chain([alive]).collect();
+            let conditions: Vec<_> = conditions.iter().cloned().chain([not_abandoned]).collect();
             let reads: Vec<_> = reads.into_iter().chain(otherwise.iter().cloned()).collect();
             Txn::new().when(conditions).and_then(puts).or_else(reads)
         });
@@ -185,7 +190,7 @@ impl<'a> QueueEntry<'a> {
             }
             position = self.check_position(revision).await?;
             let is_admitted = matches!(position, Position::Admitted { .. });
-            if is_admitted && self.lease.is_overdue() && self.leases.endpoints.grown_timeout().is_some() {
+            if is_admitted && self.lease.is_overdue() && self.leases.endpoints.is_slow() {
                 // Renew now. On a slow cluster, the rest of the lease may be too short for the first renewal.
                 self.leases.keep_alive(&self.lease).await?;
                 position = self.check_position(revision).await?;
@@ -212,7 +217,7 @@ impl<'a> QueueEntry<'a> {
     /// Sends the `reads`, and returns none unless our key still has this create revision. First restarts the ttl of a
     /// fixed grant's lease, because the claim may now hold the lock.
     async fn read_if_queued(&self, revision: i64, reads: &[TxnOp]) -> Result<Option<TxnResponse>, Failure> {
-        if !self.lease.is_session {
+        if !self.lease.is_session() {
             self.leases.keep_alive(&self.lease).await?;
         }
         let check = self.leases.endpoints.read_txn(|| {
@@ -267,7 +272,7 @@ impl Holders<'_> {
 
     /// Checks in one transaction that each key still has its create revision. The answer also proves the keep-alive.
     async fn verify(&self, items: &[BatchItem<'_>]) -> Vec<IndexedRenewal> {
-        let (reads, is_proven) = match self.read_keys(items).await {
+        let (reads, proof) = match self.read_keys(items).await {
             Ok(answered) => answered,
             Err(failure) if failure.is_too_large() && items.len() > 1 => {
                 self.lease.limit_keys_per_check(items.len() / 2);
@@ -275,8 +280,10 @@ impl Holders<'_> {
             }
             Err(failure) => return renewal::fail_all(items, failure),
         };
-        let renewal = is_proven.then(|| Renewal::new(self.lease.alive_since(), self.lease.granted));
-        let renewal = renewal.ok_or_else(|| explain(Failure::LeaderChanged, "renew"));
+        let renewal = match proof.check() {
+            Ok(()) => Ok(Renewal::new(self.lease.alive_since(), self.lease.granted)),
+            Err(failure) => Err(explain(failure, "renew")),
+        };
         let answer = |(item, read): (&BatchItem<'_>, GetResponse)| {
             let is_there = read.kvs().first().is_some_and(|kv| kv.create_revision() == item.state.revision);
             if is_there { item.answer(renewal.clone()) } else { item.lost() }
@@ -284,16 +291,17 @@ impl Holders<'_> {
         items.iter().zip(reads).map(answer).collect()
     }
 
-    /// Returns one read for each item, and whether the answer proves the keep-alive.
-    async fn read_keys(&self, items: &[BatchItem<'_>]) -> Result<(Vec<GetResponse>, bool), Failure> {
+    /// Returns one read for each item, and what the answer proves about the keep-alive.
+    async fn read_keys(&self, items: &[BatchItem<'_>]) -> Result<(Vec<GetResponse>, Proof), Failure> {
         let endpoints = &self.leases.endpoints;
         let bytes = items.iter().map(|item| item.state.key.len() + BYTES_PER_OPERATION).sum();
-        let _room = endpoints.window().enter(bytes, items.iter().map(|item| item.deadline).max().flatten()).await?;
+        let latest_deadline = items.iter().filter_map(|item| item.deadline).max();
+        let _room = endpoints.window().enter(bytes, latest_deadline).await?;
         // Comparisons alone would not do, because a member answers a transaction without reads from its own state.
         let read = |item: &BatchItem<'_>| TxnOp::get(&*item.state.key, Some(GetOptions::new().with_keys_only()));
         let check = endpoints.read_txn(|| Txn::new().and_then(Vec::from_iter(items.iter().map(read))));
-        let (answer, is_proven) = await_proof(&self.lease, check).await?;
-        Ok((last_reads(&answer, items.len())?, is_proven))
+        let (answer, proof) = await_proof(&self.lease, check).await?;
+        Ok((last_reads(&answer, items.len())?, proof))
     }
 }
 
@@ -304,8 +312,11 @@ pub(crate) async fn delete(endpoints: &Endpoints, key: &[u8], revision: i64) -> 
 
 /// Deletes the keys if each still has its create revision, and otherwise none. Returns whether it did.
 async fn delete_all(endpoints: &Endpoints, keys: &[(&[u8], i64)]) -> Result<bool, Failure> {
+    // Each key is sent twice: in its comparison and in its deletion.
     let bytes = keys.iter().map(|(key, _)| 2 * (key.len() + BYTES_PER_OPERATION)).sum();
-    let _room = endpoints.window().enter(bytes, None).await?;
+    // A late release still frees the lock.
+    let no_deadline = None;
+    let _room = endpoints.window().enter(bytes, no_deadline).await?;
     let delete = endpoints.txn(|| {
         let ours = keys.iter().map(|&(key, revision)| Compare::create_revision(key, CompareOp::Equal, revision));
         let deletes = keys.iter().map(|&(key, _)| TxnOp::delete(key, None));

@@ -59,6 +59,7 @@ struct Yielding;
 
 impl Executor<BoxFuture<'static, ()>> for Yielding {
     fn execute(&self, task: BoxFuture<'static, ()>) {
-        tokio::spawn(yielding(task, || true));
+        let is_shared = || true;
+        tokio::spawn(yielding(task, is_shared));
     }
 }

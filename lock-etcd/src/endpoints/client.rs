@@ -49,7 +49,9 @@ impl EndpointClient {
 
     pub(crate) fn provided(client: Client, cluster: &Arc<Cluster>, timeouts: Timeouts) -> Self {
         let membership = Membership::new(cluster, PROVIDED.into());
-        let parts = ClientParts::new(Connection::of(client, &membership, None), None, timeouts);
+        // We can neither replace this client nor give it another login.
+        let (replaced, secrets) = (None, None);
+        let parts = ClientParts::new(Connection::of(client, &membership, replaced), secrets, timeouts);
         Self { membership, source: Source::Provided(parts), timeouts }
     }
 
@@ -96,12 +98,15 @@ impl EndpointClient {
         F: Future<Output = Result<T, ClientError>> + Send + 'static,
         T: Answer,
     {
-        let growing = &self.membership.cluster.request_timeout;
-        let (limit, mut has_logged_in) = (growing.grown().unwrap_or(self.timeouts.request), false);
+        let growing_timeout = &self.membership.cluster.request_timeout;
+        let limit = growing_timeout.grown().unwrap_or(self.timeouts.request);
+        let mut has_logged_in = false;
         let failure = loop {
-            let (round, had_time) = (parts.logins.round(), end.remaining() >= limit / 2);
+            let round = parts.logins.round();
+            // If other endpoints have used up most of the time, a timeout says nothing about this connection.
+            let had_time = end.remaining() >= limit / 2;
             let mut exchange = Arc::clone(&parts.connection).exchange(request(parts)).boxed();
-            let answer = growing.timeout(end.remaining(), &mut exchange).await;
+            let answer = growing_timeout.timeout(end.remaining(), &mut exchange).await;
             // A finished request wakes the connection's task. Tokio puts that task into this worker's LIFO slot, where
             // no other worker can steal it. If the caller then blocks, the watch on the leases reports no loss.
             // Spawning an empty task pushes the connection's task out of the slot.
@@ -116,7 +121,7 @@ impl EndpointClient {
                 Ok(Err(failure)) if has_logged_in => break Failure::Unidentified(Box::new(failure)),
                 Ok(Err(_)) => has_logged_in = true,
                 Err(waited) => {
-                    growing.await_late_reply(waited, exchange.map(|answer| answer.is_ok()));
+                    growing_timeout.await_late_reply(waited, exchange.map(|answer| answer.is_ok()));
                     if had_time || waited >= limit {
                         parts.connection.mark_silent();
                     }

@@ -12,6 +12,7 @@ use lock_core::Moment;
 use lock_core::backend::{Replacement, RequestLimit};
 use tokio::time::Instant;
 
+use super::NO_ID;
 use super::window::Window;
 use crate::diagnosis::is_from_server;
 use crate::error::Failure;
@@ -21,7 +22,8 @@ pub(crate) struct Cluster {
     /// Set by the options, by the vote of the endpoints, or by the first answer of the only endpoint. It never changes,
     /// because a restored cluster looks like any other wrong one, and the old cluster may still have holders.
     pub(crate) id: OnceLock<u64>,
-    /// `None` if the options name the id, because a restart would then refuse another cluster, too.
+    /// Decides when an error asks for a restart, because another cluster has replaced this one. `None` if the options
+    /// name the id, because a restart would then refuse another cluster, too.
     pub(crate) replacement: Option<Replacement>,
     /// A key that every client of these locks may read. It need not exist.
     pub(crate) probe_key: String,
@@ -56,7 +58,9 @@ impl Cluster {
         let refusal = async { client.watch_client().watch(&*self.probe_key, Some(empty)).await?.message().await };
         let began = Instant::now();
         match refusal.await.inspect(|_| self.request_timeout.note_login(began.elapsed())) {
-            Ok(Some(refusal)) if refusal.header().map_or(0, ResponseHeader::cluster_id) == 0 => Err(Failure::GrpcProxy),
+            Ok(Some(refusal)) if refusal.header().map_or(NO_ID, ResponseHeader::cluster_id) == NO_ID => {
+                Err(Failure::GrpcProxy)
+            }
             Err(error) if !is_from_server(&error) => Err(Failure::Connect(error)),
             _ => Ok(()),
         }
@@ -79,7 +83,7 @@ impl Membership {
 
     /// Fails if an answer of this endpoint names another cluster. Logs each change.
     pub(crate) fn check(&self, header: Option<&ResponseHeader>) -> Result<(), Failure> {
-        let Some(found) = header.map(ResponseHeader::cluster_id).filter(|id| *id != 0) else { return Ok(()) };
+        let Some(found) = header.map(ResponseHeader::cluster_id).filter(|id| *id != NO_ID) else { return Ok(()) };
         let expected = *self.cluster.id.get_or_init(|| found);
         let was_refused = mem::replace(&mut *self.refused_at(), (found != expected).then(Moment::now)).is_some();
         let endpoint = &*self.name;
@@ -104,7 +108,7 @@ impl Membership {
 
     /// Whether the last answer came from another cluster, and not before `start`.
     pub(crate) fn is_refused_since(&self, start: Moment) -> bool {
-        *self.refused_at() >= Some(start)
+        self.refused_at().is_some_and(|refused_at| refused_at >= start)
     }
 
     fn refused_at(&self) -> MutexGuard<'_, Option<Moment>> {

@@ -52,9 +52,9 @@ async fn probe_regularly(signal: Weak<Signal>, connection: Arc<Connection>, limi
             continue;
         }
         let sent_at = Moment::now();
-        let growing = &connection.cluster().request_timeout;
-        match growing.timeout(limit, connection.probe()).await {
-            Ok(Ok(())) => signal.prove(sent_at, growing.grown().unwrap_or(limit)),
+        let growing_timeout = &connection.cluster().request_timeout;
+        match growing_timeout.timeout(limit, connection.probe()).await {
+            Ok(Ok(())) => signal.prove(sent_at, growing_timeout.grown().unwrap_or(limit)),
             // Waiters need no notification, because the signal's last proof expires by itself.
             Ok(Err(failure)) => {
                 let error = explain(failure, "watch");

@@ -27,6 +27,7 @@ use futures_util::future::join;
 use lock_core::Moment;
 use tokio::time::Instant;
 
+use super::NO_ID;
 use super::connection::{Answer, Connection};
 
 /// The most tries to get a read and a keep-alive to the same member. A proxy may send each request to another member.
@@ -61,6 +62,7 @@ impl Answer for Reply {
 
 pub(super) async fn send(connection: &Connection, id: i64) -> Result<Reply, ClientError> {
     let probe_key = &connection.cluster().probe_key;
+    // Without a proxy, one read is enough, and the stream needs no permit because it does not wait for another.
     let reply = send_after_read(connection, probe_key, id, 1).await?;
     if reply.follows_read {
         return Ok(reply);
@@ -73,7 +75,7 @@ async fn send_after_read(
     connection: &Connection,
     probe_key: &str,
     id: i64,
-    tries: usize,
+    max_reads: usize,
 ) -> Result<Reply, ClientError> {
     let (mut kv, mut lease) = (connection.kv.clone(), connection.lease.clone());
     let count = || Some(GetOptions::new().with_count_only());
@@ -81,14 +83,14 @@ async fn send_after_read(
     // The client library opens the stream with a keep-alive of its own, and does not return that reply. The read goes
     // first, because it would wait for ever if that stream were the last one that the server allows.
     let (mut read, opened) = join(kv.get(probe_key, count()), lease.keep_alive(id)).await;
-    let (mut keeper, mut replies) = opened?;
+    let (mut sender, mut replies) = opened?;
     // Record the delay after this first round trip, so that the timeout grows early if the cluster is slow.
     connection.cluster().request_timeout.note_delay(began.elapsed());
     connection.cluster().window.note_round_trip(began.elapsed());
     let mut reads = 1;
     loop {
-        let reader = read?.header().map_or(0, ResponseHeader::member_id);
-        keeper.keep_alive().await?;
+        let reader = read?.header().map_or(NO_ID, ResponseHeader::member_id);
+        sender.keep_alive().await?;
         let failed = |message: &str| ClientError::LeaseKeepAliveError(message.to_owned());
         let mut reply = replies.message().await?.ok_or_else(|| failed("the stream ended without a reply"))?;
         if reply.ttl() <= 0 {
@@ -96,9 +98,9 @@ async fn send_after_read(
             return Err(failed("lease not found"));
         }
         let header = reply.take_header();
-        let member = header.as_ref().map_or(0, ResponseHeader::member_id);
+        let member = header.as_ref().map_or(NO_ID, ResponseHeader::member_id);
         // No further read helps if the reply names no member.
-        if member == reader || member == 0 || reads == tries {
+        if member == reader || member == NO_ID || reads == max_reads {
             return Ok(Reply { header, follows_read: member == reader });
         }
         read = kv.get(probe_key, count()).await;

@@ -19,15 +19,18 @@ pub(crate) async fn connect(
     let mut tls = None;
     if has_certificates(&login) {
         if !url.starts_with("https://") {
-            return Err(Failure::Secrets("have a certificate, which needs TLS", "begin each endpoint with https://"));
+            return Err(Failure::Secrets {
+                problem: "have a certificate, which needs TLS",
+                remedy: "begin each endpoint with https://",
+            });
         }
         (options, tls) = with_certificates(options, &login)?;
     }
     channel::connect(url, options, tls).await.map_err(|error| match error {
-        ClientError::TransportError(_) if has_certificates(&login) => Failure::Secrets(
-            "have certificates that cannot be used",
-            "give the CA certificate, the client certificate and its key in PEM, without a passphrase",
-        ),
+        ClientError::TransportError(_) if has_certificates(&login) => Failure::Secrets {
+            problem: "have certificates that cannot be used",
+            remedy: "give the CA certificate, the client certificate and its key in PEM, without a passphrase",
+        },
         error => Failure::Connect(error),
     })
 }
@@ -57,7 +60,7 @@ fn user(login: &Login) -> Result<Option<(String, String)>, Failure> {
     match (login.user(), login.password()) {
         (Some(user), Some(password)) => Ok(Some((user.to_owned(), password.to_owned()))),
         (None, None) => Ok(None),
-        _ => Err(Failure::Secrets("have only one of user and password", "set both")),
+        _ => Err(Failure::Secrets { problem: "have only one of user and password", remedy: "set both" }),
     }
 }
 
@@ -69,12 +72,14 @@ fn with_certificates(options: ConnectOptions, login: &Login) -> Result<(ConnectO
     // Our TLS options replace the program's, which only `Debug` shows. So that no setting is lost silently, the
     // program's options must be absent or only trust the system's CAs.
     let shown = |options: ConnectOptions| format!("{:?}", options.with_user("", ""));
-    let (own, system) = (shown(options.clone()), TlsOptions::new().with_enabled_roots());
-    if own != shown(options.clone().with_tls(system)) && !own.contains(" tls: None") {
-        return Err(Failure::Secrets(
-            "have certificates that would replace all of the client's options for TLS",
-            "remove those options, and put the CA certificate and the client certificate into the secrets",
-        ));
+    let own = shown(options.clone());
+    let has_no_tls = own.contains(" tls: None");
+    let trusts_only_system = own == shown(options.clone().with_tls(TlsOptions::new().with_enabled_roots()));
+    if !has_no_tls && !trusts_only_system {
+        return Err(Failure::Secrets {
+            problem: "have certificates that would replace all of the client's options for TLS",
+            remedy: "remove those options, and put the CA certificate and the client certificate into the secrets",
+        });
     }
     let mut tls = TlsOptions::new();
     if let Some((certificate, key)) = login.certificate() {
@@ -94,5 +99,8 @@ fn with_certificates(options: ConnectOptions, login: &Login) -> Result<(ConnectO
 
 #[cfg(not(feature = "tls-no-provider"))]
 fn with_certificates(_: ConnectOptions, _: &Login) -> Result<(ConnectOptions, Option<Adjust>), Failure> {
-    Err(Failure::Secrets("have a certificate, which needs TLS", "turn on the feature `tls` of lock-etcd"))
+    Err(Failure::Secrets {
+        problem: "have a certificate, which needs TLS",
+        remedy: "turn on the feature `tls` of lock-etcd",
+    })
 }

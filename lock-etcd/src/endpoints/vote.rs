@@ -9,14 +9,22 @@ use lock_core::Moment;
 use lock_core::backend::timeout;
 
 use super::client::EndpointClient;
-use crate::error::Failure;
+use crate::error::{EndpointFailure, Failure};
 use crate::options::Timeouts;
 
 /// The cluster that the endpoints have chosen.
 pub(crate) struct Vote {
     pub(crate) cluster_id: u64,
-    /// The answers so far, each with the index of its endpoint. At least one names the cluster.
-    pub(crate) answers: Vec<(usize, ResponseHeader)>,
+    /// The answers so far. At least one names the cluster.
+    pub(crate) ballots: Vec<Ballot>,
+}
+
+/// The answer of one endpoint.
+pub(crate) struct Ballot {
+    /// The index of the endpoint.
+    pub(crate) at: usize,
+    /// Names the cluster to which the endpoint leads.
+    pub(crate) header: ResponseHeader,
 }
 
 impl Vote {
@@ -29,41 +37,47 @@ impl Vote {
             pending.push(client.identify().map(move |answer| (at, answer)));
         }
         let name = |at: usize| Arc::clone(clients[at].name());
-        let (mut answers, mut failures) = (Vec::new(), Vec::new());
-        let (mut silent, mut limit): (Vec<_>, _) = ((0..clients.len()).collect(), timeouts.connect);
+        let (mut ballots, mut failures) = (Vec::new(), Vec::new());
+        let mut silent: Vec<_> = (0..clients.len()).collect();
+        // The timeout that the error names for a silent endpoint.
+        let mut limit = timeouts.connect;
         while let Ok(Some((at, answer))) = timeout(end.remaining(), pending.next()).await {
             silent.retain(|other| *other != at);
-            if answer.as_ref().err().is_none_or(Failure::is_rejection) {
+            let is_from_a_member = answer.is_ok() || answer.as_ref().is_err_and(Failure::is_rejection);
+            if is_from_a_member {
                 (end, limit) = (end.min(Moment::now().saturating_add(timeouts.request)), timeouts.request);
             }
             match answer {
                 Ok(header) => {
                     let cluster_id = header.cluster_id();
-                    answers.push((at, header));
-                    if count(&answers, cluster_id) > clients.len() / 2 {
-                        return Ok(Self { cluster_id, answers });
+                    ballots.push(Ballot { at, header });
+                    if count(&ballots, cluster_id) > clients.len() / 2 {
+                        return Ok(Self { cluster_id, ballots });
                     }
                 }
-                Err(failure) => failures.push((name(at), failure)),
+                Err(failure) => failures.push(EndpointFailure { endpoint: name(at), failure }),
             }
         }
         for at in silent {
             clients[at].disconnect();
-            failures.push((name(at), Failure::NotConnected(limit)));
+            failures.push(EndpointFailure { endpoint: name(at), failure: Failure::NotConnected(limit) });
         }
         // All members have the same users. So if only some endpoints deny access, they may be of different clusters.
-        if answers.is_empty() || failures.iter().any(|(_, failure)| failure.is_rejection()) {
-            return Err(Failure::of_all(failures));
+        let is_denied = failures.iter().any(|failed| failed.failure.is_rejection());
+        let cluster_id = match ballots.first() {
+            Some(first) if !is_denied => first.header.cluster_id(),
+            _ => return Err(Failure::of_all(failures)),
+        };
+        if count(&ballots, cluster_id) == ballots.len() {
+            return Ok(Self { cluster_id, ballots });
         }
-        let cluster_id = answers[0].1.cluster_id();
-        if count(&answers, cluster_id) == answers.len() {
-            return Ok(Self { cluster_id, answers });
-        }
-        answers.sort_by_key(|(at, _)| *at);
-        Err(Failure::Disagreement(answers.iter().map(|(at, header)| (name(*at), header.cluster_id())).collect()))
+        ballots.sort_by_key(|ballot| ballot.at);
+        Err(Failure::Disagreement(
+            ballots.iter().map(|Ballot { at, header }| (name(*at), header.cluster_id())).collect(),
+        ))
     }
 }
 
-fn count(answers: &[(usize, ResponseHeader)], cluster_id: u64) -> usize {
-    answers.iter().filter(|(_, header)| header.cluster_id() == cluster_id).count()
+fn count(ballots: &[Ballot], cluster_id: u64) -> usize {
+    ballots.iter().filter(|ballot| ballot.header.cluster_id() == cluster_id).count()
 }

@@ -54,8 +54,11 @@ pub(crate) enum WatchEvent {
     Deleted(Arc<WatchResponse>),
     /// The watch has ended, but the same endpoint can serve a new watch.
     Ended,
-    /// The watch has ended, because the endpoint or the connection has failed.
-    Failed(Option<Status>),
+    /// The watch has ended, because the endpoint or the connection has failed. The status is that of gRPC, if the
+    /// stream has ended with one.
+    Failed {
+        status: Option<Status>,
+    },
 }
 
 /// A watch that the server has answered.
@@ -111,7 +114,7 @@ impl Subscription {
     /// Waits until there is a first event, and fails if the stream has failed before it.
     pub(super) async fn answered(mut self) -> Result<Self, ClientError> {
         match self.next().await {
-            WatchEvent::Failed(Some(status)) => return Err(status.into()),
+            WatchEvent::Failed { status: Some(status) } => return Err(status.into()),
             first => self.first = Some(first),
         }
         Ok(self)
@@ -147,11 +150,12 @@ impl Stream {
             let last = tokio::select! {
                 biased;
                 last = serve(&connection, &served, unsent) => last,
-                () = connection.until_replaced() => Ok(WatchEvent::Failed(None)),
+                () = connection.until_replaced() => Ok(WatchEvent::Failed { status: None }),
             };
             let last = last.unwrap_or_else(|error| {
                 tracing::debug!(%error, "the stream of the watches has failed");
-                WatchEvent::Failed(if let ClientError::GRpcStatus(status) = error { Some(status) } else { None })
+                let status = if let ClientError::GRpcStatus(status) = error { Some(status) } else { None };
+                WatchEvent::Failed { status }
             });
             lock(&served).end(&last);
         });
@@ -212,7 +216,7 @@ async fn serve(
                 return Ok(last);
             }
         }
-        Ok(WatchEvent::Failed(None))
+        Ok(WatchEvent::Failed { status: None })
     };
     tokio::select! {
         biased;
@@ -228,6 +232,7 @@ struct Table {
     requests: Option<mpsc::UnboundedSender<Request>>,
     /// When each watch without an answer was requested. The server answers in this order.
     unanswered: VecDeque<Moment>,
+    /// Whether the server has confirmed any watch of this stream.
     has_confirmed: bool,
     last_id: i64,
     ids: HashMap<Watched, i64>,
@@ -254,6 +259,7 @@ impl Table {
         let id = self.ids.get(watched).copied().unwrap_or_else(|| self.create(watched));
         if let Some(watch) = self.watches.get_mut(&id) {
             let started = watch.revision.map(|revision| WatchEvent::Started { revision, sent_at: watch.sent_at });
+            // A subscriber that joins after the server's confirmation gets its own.
             if started.is_none_or(|started| subscriber.try_send(started).is_ok()) {
                 watch.subscribers.push(subscriber);
             }
@@ -297,7 +303,7 @@ impl Table {
             tracing::debug!(reason, "the server has cancelled a watch");
             // Old servers report an expired token as a missing permission.
             let may_work = self.has_confirmed || is_stale_token(reason);
-            return Some(if may_work { WatchEvent::Ended } else { WatchEvent::Failed(None) });
+            return Some(if may_work { WatchEvent::Ended } else { WatchEvent::Failed { status: None } });
         }
         if message.created() {
             self.unanswered.pop_front();

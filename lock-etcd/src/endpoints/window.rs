@@ -20,6 +20,12 @@ const BYTES: u32 = 46 * 1024;
 /// With a shorter round trip nothing waits, because a server may then accept far more than [`BYTES`] in time.
 const SLOW: Duration = Duration::from_millis(250);
 
+/// A request stops waiting if no other request has got room for this many round trips.
+const STALLED_ROUND_TRIPS: u32 = 3;
+
+/// How many round trips before its deadline a request must be sent, so that its answer probably comes in time.
+const NEEDED_ROUND_TRIPS: f64 = 1.25;
+
 #[derive(Debug)]
 pub(crate) struct Window {
     free: Semaphore,
@@ -55,7 +61,7 @@ impl Window {
         let mut room = pin!(self.free.acquire_many(bytes));
         let room = loop {
             let entered = self.entered.load(Ordering::Relaxed);
-            match timeout(round_trip.saturating_mul(3), &mut room).await {
+            match timeout(round_trip.saturating_mul(STALLED_ROUND_TRIPS), &mut room).await {
                 Ok(room) => break room.ok(),
                 Err(_elapsed) if self.entered.load(Ordering::Relaxed) != entered => {}
                 // The earlier requests may belong to a runtime that has stalled, and never give up their room.
@@ -63,7 +69,8 @@ impl Window {
             }
         };
         self.entered.fetch_add(room.is_some().into(), Ordering::Relaxed);
-        if must_wait && deadline.is_some_and(|deadline| deadline.remaining() <= self.round_trip().mul_f64(1.25)) {
+        let is_too_near = |deadline: Moment| deadline.remaining() <= self.round_trip().mul_f64(NEEDED_ROUND_TRIPS);
+        if must_wait && deadline.is_some_and(is_too_near) {
             return Err(Failure::TooManyRenewals);
         }
         Ok(room)

@@ -57,7 +57,7 @@ pub(super) enum Awaited {
 pub(crate) enum WaitOutcome {
     /// The claim holds the lock, by a key with this create revision.
     Admitted(i64),
-    /// The driver has stopped the wait, and our key is deleted.
+    /// `Locks` has stopped the wait, and our key is deleted.
     Stopped,
     /// Our key is gone, so the claim has left the queue.
     Gone,

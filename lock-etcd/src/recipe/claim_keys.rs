@@ -46,9 +46,18 @@ pub(crate) struct ClaimKey {
     keys: Arc<ClaimKeys>,
     stem: String,
     claim: ClaimId,
-    /// 0 for the client's common key, and none for a separate key.
-    number: Option<u16>,
+    kind: KeyKind,
     has_switched: AtomicBool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum KeyKind {
+    /// The key that the client uses for one claim after another.
+    Common,
+    /// A further key for readers or permits, which is used again too. The numbers begin at 1.
+    Numbered(u16),
+    /// A key that only this claim uses.
+    Separate,
 }
 
 impl ClaimKeys {
@@ -56,18 +65,19 @@ impl ClaimKeys {
     pub(crate) fn choose(self: &Arc<Self>, queue: &str, mode: Mode, claim: ClaimId) -> ClaimKey {
         let stem = keys::stem(queue, mode).into_owned();
         let mut in_use = self.in_use();
-        let number = if in_use.separate.contains(&claim) {
-            None
+        let kind = if in_use.separate.contains(&claim) {
+            KeyKind::Separate
         } else if mode.is_exclusive() {
-            (*in_use.common.entry(stem.clone()).or_insert(claim) == claim).then_some(0)
+            let user = *in_use.common.entry(stem.clone()).or_insert(claim);
+            if user == claim { KeyKind::Common } else { KeyKind::Separate }
         } else {
-            in_use.numbered.entry(stem.clone()).or_default().take(claim)
+            in_use.numbered.entry(stem.clone()).or_default().take(claim).map_or(KeyKind::Separate, KeyKind::of_number)
         };
-        if number.is_none() {
+        if kind == KeyKind::Separate {
             in_use.separate.insert(claim);
         }
         drop(in_use);
-        ClaimKey { keys: Arc::clone(self), stem, claim, number, has_switched: AtomicBool::new(false) }
+        ClaimKey { keys: Arc::clone(self), stem, claim, kind, has_switched: AtomicBool::new(false) }
     }
 
     /// Frees the key of a claim that has ended and has no request in flight.
@@ -102,13 +112,20 @@ impl Numbers {
     }
 }
 
+impl KeyKind {
+    /// The key of the reader or permit with this number. The first one has the common key of its stem.
+    const fn of_number(number: u16) -> Self {
+        if number == 0 { Self::Common } else { Self::Numbered(number) }
+    }
+}
+
 impl ClaimKey {
     /// The key in the store, for the client `instance`.
     pub(crate) fn name(&self, instance: &str) -> String {
-        match self.number {
-            Some(0) => keys::common_key(&self.stem, instance),
-            Some(number) => keys::numbered_key(&self.stem, instance, number),
-            None => keys::separate_key(&self.stem, instance, self.claim),
+        match self.kind {
+            KeyKind::Common => keys::common_key(&self.stem, instance),
+            KeyKind::Numbered(number) => keys::numbered_key(&self.stem, instance, number),
+            KeyKind::Separate => keys::separate_key(&self.stem, instance, self.claim),
         }
     }
 
@@ -145,7 +162,7 @@ mod tests {
 
     impl ClaimKey {
         fn is_common(&self) -> bool {
-            self.number == Some(0)
+            self.kind == KeyKind::Common
         }
     }
 
@@ -159,7 +176,7 @@ mod tests {
         third.keep();
         drop((second, third));
         let later = [ClaimId::random(), ClaimId::random(), uncertain].map(choose);
-        assert_eq!(later.each_ref().map(|key| key.number), [1, 3, 2].map(Some));
+        assert_eq!(later.each_ref().map(|key| key.kind), [1, 3, 2].map(KeyKind::Numbered));
         keys.free("a/~0.", uncertain);
         drop((first, later));
         assert!(keys.in_use().numbered.is_empty());

@@ -1,4 +1,6 @@
 //! A grant, and what the backend keeps in it.
+//!
+//! A renewal that needs another ttl *moves* the grant's key to another lease; see `renewal.rs`.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -160,10 +162,11 @@ mod tests {
     use lock_core::{Mode, Moment};
 
     use super::*;
+    use crate::lease::LeaseKind;
     use crate::recipe::ClaimKeys;
 
     fn lease(id: i64) -> Arc<Lease> {
-        Arc::new(Lease::new(id, 30, Duration::from_secs(30), true, Moment::now()))
+        Arc::new(Lease::new(id, 30, Duration::from_secs(30), LeaseKind::Session, Moment::now()))
     }
 
     fn grant(lease: &Arc<Lease>) -> GrantState {

@@ -14,7 +14,7 @@ use lock_core::Mode;
 use lock_core::backend::Predecessors;
 
 use super::answer::{Awaited, Position, Predecessor, Refusal, last_reads, revision};
-use super::{QueueEntry, newest};
+use super::{ABSENT, QueueEntry, newest};
 use crate::error::Failure;
 use crate::keys::{Range, Ranges};
 
@@ -26,8 +26,16 @@ const LOOKAHEAD: i64 = 64;
 pub(super) struct SharedEntry<'a> {
     entry: &'a QueueEntry<'a>,
     ranges: Ranges,
-    /// The size of the semaphore; none for a reader.
-    size: Option<u16>,
+    hold: Hold,
+}
+
+#[derive(Clone, Copy)]
+enum Hold {
+    Reader,
+    /// A permit of a semaphore with this size.
+    Permit {
+        size: u16,
+    },
 }
 
 /// The keys before a claim, as far as its mode depends on them.
@@ -41,8 +49,11 @@ struct OlderKeys {
 impl<'a> SharedEntry<'a> {
     /// Returns none for a writer.
     pub(super) fn of(entry: &'a QueueEntry<'a>) -> Option<Self> {
-        let size = entry.claim.mode.stored_size()?;
-        Some(Self { entry, ranges: Ranges::of(entry.queue), size: (size > 0).then_some(size) })
+        let hold = match entry.claim.mode.stored_size()? {
+            0 => Hold::Reader,
+            size => Hold::Permit { size },
+        };
+        Some(Self { entry, ranges: Ranges::of(entry.queue), hold })
     }
 
     /// Step 1: enters the queue at its end, and reads what is before our key.
@@ -60,11 +71,12 @@ impl<'a> SharedEntry<'a> {
     /// Step 1 of a try. It puts no key if the lock is busy, because that key would use up a permit until it is deleted,
     /// and clients that poll could keep each other out for ever.
     pub(super) async fn try_enter(&self) -> Result<Position, Failure> {
-        let is_empty =
-            |Range { start, end }: &Range| Compare::create_revision(&**start, CompareOp::Equal, 0).with_range(&**end);
+        let is_empty = |Range { start, end }: &Range| {
+            Compare::create_revision(&**start, CompareOp::Equal, ABSENT).with_range(&**end)
+        };
         let [below, above] = self.ranges.writers.each_ref().map(is_empty);
         // A transaction cannot compare a count. So a permit is granted here only if there is no other hold.
-        let has_room = if self.size.is_some() { is_empty(&self.ranges.holds) } else { self.entry.is_absent() };
+        let has_room = if self.is_permit() { is_empty(&self.ranges.holds) } else { self.entry.is_absent() };
         let answer = self.entry.enter_if(&[below, above, has_room], &[], &self.read_all()).await?;
         if answer.succeeded() {
             return Ok(Position::Admitted { revision: revision(&answer)? });
@@ -83,17 +95,27 @@ impl<'a> SharedEntry<'a> {
     pub(super) async fn check(&self, revision: i64) -> Result<Position, Failure> {
         let older = |options: GetOptions| options.with_max_create_revision(revision - 1);
         // The server's count ignores the filter by revision, so this must read the keys.
-        let holds = |size| older(GetOptions::new().with_keys_only().with_limit(i64::from(size) + LOOKAHEAD));
-        let reads = self.reads(&older(newest(1)), self.size.map(holds));
+        let holds = match self.hold {
+            Hold::Reader => None,
+            Hold::Permit { size } => {
+                Some(older(GetOptions::new().with_keys_only().with_limit(i64::from(size) + LOOKAHEAD)))
+            }
+        };
+        let reads = self.reads(&older(newest(1)), holds);
         let Some(answer) = self.entry.read_if_queued(revision, &reads).await? else { return Ok(Position::Gone) };
         Ok(self.position(self.older_keys(&answer, |holds| holds.kvs().len())?, revision))
     }
 
-    /// Reads the newest writers. For a permit, also counts all holds.
-    fn read_all(&self) -> Vec<TxnOp> {
-        self.reads(&newest(1), self.size.map(|_| GetOptions::new().with_count_only()))
+    const fn is_permit(&self) -> bool {
+        matches!(self.hold, Hold::Permit { .. })
     }
 
+    /// Reads the newest writers. For a permit, also counts all holds.
+    fn read_all(&self) -> Vec<TxnOp> {
+        self.reads(&newest(1), self.is_permit().then(|| GetOptions::new().with_count_only()))
+    }
+
+    /// Reads both ranges of the writers with the options `writers`, and the holds if there are options for them.
     fn reads(&self, writers: &GetOptions, holds: Option<GetOptions>) -> Vec<TxnOp> {
         let read =
             |range: &Range, options: GetOptions| TxnOp::get(&*range.start, Some(options.with_range(&*range.end)));
@@ -103,7 +125,7 @@ impl<'a> SharedEntry<'a> {
 
     /// Evaluates the answers to [`reads`](Self::reads), with which the transaction ends.
     fn older_keys(&self, answer: &TxnResponse, count: fn(&GetResponse) -> usize) -> Result<OlderKeys, Failure> {
-        let reads = last_reads(answer, self.ranges.writers.len() + usize::from(self.size.is_some()))?;
+        let reads = last_reads(answer, self.ranges.writers.len() + usize::from(self.is_permit()))?;
         let (writers, holds) = reads.split_at(self.ranges.writers.len());
         let nearest = writers.iter().flat_map(GetResponse::kvs).max_by_key(|writer| writer.create_revision());
         Ok(OlderKeys {
@@ -118,15 +140,14 @@ impl<'a> SharedEntry<'a> {
         if older_keys.admits(self.entry.claim.mode) {
             return Position::Admitted { revision };
         }
-        let awaited = older_keys.nearest_writer.map_or_else(
+        let awaited = if let Some(writer) = older_keys.nearest_writer {
+            Awaited::Key(writer)
+        } else {
             // Holds end in any order, so no single key tells a permit that there is room.
-            || Awaited::FreePermit {
-                holds: self.ranges.holds.clone(),
-                before: revision,
-                deletions: older_keys.others.saturating_sub(self.size.map_or(0, usize::from)) + 1,
-            },
-            Awaited::Key,
-        );
+            let size = self.entry.claim.mode.stored_size().map_or(0, usize::from);
+            let deletions = older_keys.others.saturating_sub(size) + 1;
+            Awaited::FreePermit { holds: self.ranges.holds.clone(), before: revision, deletions }
+        };
         Position::Behind { revision, predecessor: Predecessor { awaited, seen_at: older_keys.seen_at } }
     }
 }
@@ -137,6 +158,6 @@ fn count(read: &GetResponse) -> usize {
 
 impl OlderKeys {
     fn admits(&self, mode: Mode) -> bool {
-        Predecessors { writers: self.nearest_writer.iter().len(), others: self.others }.admit(mode)
+        Predecessors { writers: usize::from(self.nearest_writer.is_some()), others: self.others }.admit(mode)
     }
 }

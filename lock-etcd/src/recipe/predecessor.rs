@@ -122,7 +122,7 @@ impl<'a> PredecessorWatch<'a> {
                 }
                 // If the server has refused our auth token, the check of the position logs in again.
                 WatchEvent::Ended => {}
-                WatchEvent::Failed(_) => endpoints.rotate(watch.active.at),
+                WatchEvent::Failed { .. } => endpoints.rotate(watch.active.at),
             }
             tokio::time::sleep(PAUSE).await;
             return Ok(NextStep::CheckAndWatch);

@@ -16,7 +16,11 @@ use crate::guarantees::whole_seconds;
 use crate::lease::{Lease, LeaseUse};
 use crate::leases::Leases;
 
-pub(super) type IndexedRenewal = (usize, Result<Renewal>);
+/// The answer for one grant, and the grant's index in the batch.
+pub(super) struct IndexedRenewal {
+    index: usize,
+    answer: Result<Renewal>,
+}
 
 /// Renews a batch. The answers are in the order of the batch.
 pub(crate) async fn renew(leases: &Arc<Leases>, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
@@ -30,7 +34,7 @@ pub(crate) async fn renew(leases: &Arc<Leases>, batch: &[Renew<'_>]) -> Vec<Resu
         let (seconds, state) = match prepared {
             Ok(prepared) => prepared,
             Err(error) => {
-                answers.push((index, Err(error.with_key(key))));
+                answers.push(IndexedRenewal { index, answer: Err(error.with_key(key)) });
                 continue;
             }
         };
@@ -57,8 +61,8 @@ pub(crate) async fn renew(leases: &Arc<Leases>, batch: &[Renew<'_>]) -> Vec<Resu
     let kept = join_all(kept.into_values().map(Holders::renew));
     let (kept, moved) = join(kept, join_all(moved)).await;
     answers.extend(kept.into_iter().flatten().chain(moved));
-    answers.sort_by_key(|(index, _)| *index);
-    answers.into_iter().map(|(_, answer)| answer).collect()
+    answers.sort_by_key(|indexed| indexed.index);
+    answers.into_iter().map(|indexed| indexed.answer).collect()
 }
 
 /// One grant of a batch, and its index there.
@@ -71,7 +75,7 @@ pub(super) struct BatchItem<'a> {
 
 impl BatchItem<'_> {
     pub(super) fn answer(&self, renewal: Result<Renewal>) -> IndexedRenewal {
-        (self.index, renewal.map_err(|error| error.with_key(self.key)))
+        IndexedRenewal { index: self.index, answer: renewal.map_err(|error| error.with_key(self.key)) }
     }
 
     /// Answers that `lease` has ended. The lock is lost, unless a newer renewal has moved its key to another lease.
@@ -130,7 +134,7 @@ impl Move<'_> {
     async fn attach(&self) -> Result<Option<Renewal>, Failure> {
         let Self { leases, item: BatchItem { state, .. }, number, seconds, last, .. } = *self;
         let started = Moment::now();
-        let new = if self.old.is_session && !last {
+        let new = if self.old.is_session() && !last {
             leases.session(seconds).await?
         } else {
             leases.fixed_lease(state.claim, seconds).await?
@@ -140,11 +144,11 @@ impl Move<'_> {
             // the new lease must be proven to have its full ttl before the move.
             leases.restart(&new).await?;
         }
-        let is_first = state.note_possible_move(number, &new)?;
+        let is_first_move_there = state.note_possible_move(number, &new)?;
         let mut modified = state.modified();
         // If an earlier move of unknown outcome was applied, the first try reads its revision, and the second try uses
         // it.
-        for _ in 0..2 {
+        for _try in 0..2 {
             // If a newer move begins after this check, the comparison with `modified` keeps this one from following it.
             state.check_move(number)?;
             // Nobody watches the lease after the last renewal.
@@ -171,7 +175,7 @@ impl Move<'_> {
                 answer => answer,
             };
             let answer = answer.inspect_err(|failure| {
-                if is_first && failure.had_no_effect() {
+                if is_first_move_there && failure.had_no_effect() {
                     state.revert_possible_move(number, &new);
                 }
             })?;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use etcd_client::Error as ClientError;
 use tonic::{Code, Status};
 
-use crate::error::{Failure, explain};
+use crate::error::{EndpointFailure, Failure, explain};
 
 fn status(code: Code, message: &str) -> Failure {
     Failure::from(ClientError::GRpcStatus(Status::new(code, message)))
@@ -158,7 +158,8 @@ fn a_repeated_lease_grant_is_recognized() {
 
 #[test]
 fn an_error_names_every_endpoint_and_the_last_one_decides() {
-    let refused = (Arc::from("a:1"), status(Code::Unavailable, "tcp connect error"));
+    let refused =
+        EndpointFailure { endpoint: Arc::from("a:1"), failure: status(Code::Unavailable, "tcp connect error") };
     let failure = status(Code::PermissionDenied, "etcdserver: permission denied").after(vec![refused], &"b:2".into());
     assert_eq!(
         explain(failure, "acquire").to_string(),

@@ -108,7 +108,7 @@ async fn a_full_server_lets_locks_be_renewed_and_released() {
     assert_eq!((error.kind(), error.effect()), (ErrorKind::Rejected, Effect::None), "{error}");
     assert!(error.to_string().contains("quota"), "{error}");
     etcd.renew(&[Renew::new(&held, held.ttl)]).await.remove(0).unwrap();
-    // There is no room for the tombstone, so the driver has to repeat the abandon.
+    // There is no room for the tombstone, so `Locks` has to repeat the abandon.
     assert_eq!(etcd.abandon(&gone).await.unwrap(), Undone::MayStillLand);
     assert_eq!(keys(&admin, "hasp/a/").await.len(), 1, "only the holder's key");
     assert_eq!(etcd.release(&held).await.unwrap(), Release::Released);
@@ -182,7 +182,7 @@ async fn a_provided_client_goes_on_if_a_task_blocks_right_after_a_request() {
         for _ in 0..10 {
             etcd.list("").await.unwrap();
             let (etcd, runtime) = (Arc::clone(&etcd), tokio::runtime::Handle::current());
-            // From another thread, as the watchdog does it.
+            // From another thread, as the supervisor does it.
             let other = std::thread::spawn(move || runtime.spawn(async move { etcd.list("").await })).join().unwrap();
             block_until("the other request ends", || other.is_finished());
             other.await.unwrap().unwrap();

@@ -88,7 +88,7 @@ pub(crate) fn locks(etcd: Arc<Etcd>) -> Locks {
     Locks::with_options(etcd, Options::new().with_unavailable_after(TEST_LIMIT))
 }
 
-/// Repeats a call while the store is unavailable, as the driver does, and returns the first answer.
+/// Repeats a call while the store is unavailable, as `Locks` does, and returns the first answer.
 #[allow(clippy::future_not_send, reason = "the test awaits it on its own thread")]
 pub(crate) async fn answered<T, F: Future<Output = Result<T>>>(call: impl Fn() -> F) -> T {
     soon(async {

@@ -301,7 +301,7 @@ async fn the_next_leader_serves_the_waiters_of_a_killed_one() {
     eventually("released", async || a.release(&held).await.is_ok()).await;
     match waiter.ended().await {
         Ok(grant) => assert!(grant.is_some()),
-        // The driver repeats the same claim, which finds its queue entry again.
+        // `Locks` repeats the same claim, which finds its queue entry again.
         Err(error) => assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::Unknown), "{error}"),
     }
 }
