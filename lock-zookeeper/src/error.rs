@@ -146,7 +146,8 @@ pub(crate) fn released(deleted: Result<bool, Failure>) -> Result<Release, Failur
 
 /// Turns a failure into an error: its kind, its effect, and what to do. All errors of requests are made here.
 pub(crate) fn explain(failure: &Failure, servers: &Servers, backend: &str, operation: &'static str) -> Error {
-    explain_as(None, failure, servers, backend, operation)
+    let other_kind = None;
+    explain_as(other_kind, failure, servers, backend, operation)
 }
 
 /// Like [`explain`], but `other_kind` overrides the kind of the error.
@@ -159,37 +160,30 @@ pub(crate) fn explain_as(
 ) -> Error {
     use {Effect as E, ErrorKind as K};
 
-    let (kind, effect, message, source) = match failure {
+    let (kind, effect, message) = match failure {
         Failure::Uncertain(failure) => {
             return explain_as(other_kind, failure, servers, backend, operation).with_effect(E::Unknown);
         }
-        Failure::Tls(reasons) => (K::Rejected, E::None, format!("TLS failed with {reasons}"), None),
-        Failure::Client(error) => {
-            let (kind, effect, message) = diagnose(error, servers);
-            (kind, effect, message, Some(error))
-        }
+        Failure::Tls(reasons) => (K::Rejected, E::None, format!("TLS failed with {reasons}")),
+        Failure::Client(error) => diagnose(error, servers),
         Failure::Connect(error, faults) => {
             let (kind, message) = diagnose_connect(error, faults, servers);
-            (kind, E::None, message, Some(error))
+            (kind, E::None, message)
         }
         Failure::ConnectTimeout(limit, faults) => (
             K::Unavailable,
             E::None,
             format!("no session within {limit:?}{}; {CONNECT_REMEDY}", reasons(faults, servers)),
-            None,
         ),
-        Failure::NoEnsemble(found) => (K::Unavailable, E::None, format!("{found}; {CONNECT_REMEDY}"), None),
+        Failure::NoEnsemble(found) => (K::Unavailable, E::None, format!("{found}; {CONNECT_REMEDY}")),
         Failure::Disconnected(limit) => (
             K::Unavailable,
             E::None,
             format!(
                 "no connection to {servers} for {limit:?}; check that a majority of the servers is up and reachable"
             ),
-            None,
         ),
-        Failure::Timeout(limit) => {
-            (K::Unavailable, E::Unknown, format!("{servers} did not answer within {limit:?}"), None)
-        }
+        Failure::Timeout(limit) => (K::Unavailable, E::Unknown, format!("{servers} did not answer within {limit:?}")),
         Failure::OtherNaming { child, naming } => (
             K::Rejected,
             E::None,
@@ -199,7 +193,6 @@ pub(crate) fn explain_as(
                 naming.other().client(),
                 naming.client()
             ),
-            None,
         ),
         Failure::NotALock => (
             K::Rejected,
@@ -207,32 +200,27 @@ pub(crate) fn explain_as(
             "the first node under this name is persistent, so it is data of another program and not a lock; \
              use another name or prefix"
                 .to_owned(),
-            None,
         ),
         Failure::NoChroot => (
             K::Rejected,
             E::None,
             "the path at the end of the connect string does not exist; create it, or leave it out".to_owned(),
-            None,
         ),
         Failure::NoParents => (
             K::Unavailable,
             E::None,
             "the lock's path was deleted each time that it was created; find out which program deletes it".to_owned(),
-            None,
         ),
         Failure::NodeGone => (
             K::Unavailable,
             E::None,
             "the claim's node is gone: another client deleted it, or its session ended; try again".to_owned(),
-            None,
         ),
         Failure::NoZxid => (
             K::Unsupported,
             E::None,
             "the server does not return the czxid of a node, which is the fencing token; use ZooKeeper 3.5 or newer"
                 .to_owned(),
-            None,
         ),
         Failure::Overflow => (
             K::Rejected,
@@ -240,7 +228,6 @@ pub(crate) fn explain_as(
             "the counter of the lock's path has overflowed, so its queue has no order; delete the path when it is \
              empty, which restarts the counter"
                 .to_owned(),
-            None,
         ),
         Failure::FixedTooLong { asked, most } => (
             K::InvalidInput,
@@ -249,13 +236,11 @@ pub(crate) fn explain_as(
                 "a fixed lease of {asked:?} is longer than {most:?}, which is half of the session's timeout and the \
                  longest possible lease; use a shorter or a renewed lease, or a session with a longer timeout"
             ),
-            None,
         ),
         Failure::ForeignGrant => (
             K::Backend,
             E::None,
             "the grant was not made by this backend; pass it to the backend that made it".to_owned(),
-            None,
         ),
         Failure::NotClosed(limit) => (
             K::Unavailable,
@@ -263,17 +248,19 @@ pub(crate) fn explain_as(
             format!(
                 "{servers} did not end the session within {limit:?}; the servers delete its nodes after its timeout"
             ),
-            None,
         ),
     };
     let error = Error::new(other_kind.unwrap_or(kind), effect, backend, operation, message);
-    let error = advice(failure).into_iter().fold(error, Error::with_advice);
+    let error = match advice(failure) {
+        Some(advice) => error.with_advice(advice),
+        None => error,
+    };
     // Both are temporary: deleting nodes frees the quota, and removing the empty path resets its counter.
     let is_full = matches!(failure, Failure::Client(ClientError::QuotaExceeded) | Failure::Overflow);
     let error = if is_full { error.temporary() } else { error };
-    match source {
-        Some(source) => error.with_source(source.clone()),
-        None => error,
+    match failure {
+        Failure::Client(source) | Failure::Connect(source, _) => error.with_source(source.clone()),
+        _ => error,
     }
 }
 

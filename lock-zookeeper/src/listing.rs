@@ -16,6 +16,9 @@ const LISTED_AT_ONCE: usize = 256;
 /// How many holds of a group are deleted at once.
 const DELETED_AT_ONCE: usize = 256;
 
+/// The session that the server shows as the owner of a persistent node.
+const NO_OWNER: i64 = 0;
+
 pub(crate) async fn inspect(
     session: &Session,
     options: &ZooKeeperOptions,
@@ -24,8 +27,8 @@ pub(crate) async fn inspect(
     const TRIES: usize = 5;
 
     for tries in 1..=TRIES {
-        let queue = queue(session, options, key).await?;
-        let Some((queue, first)) = queue.as_ref().and_then(|queue| Some((queue, queue.first()?))) else { break };
+        let Some(queue) = queue(session, options, key).await? else { break };
+        let Some(first) = queue.first() else { break };
         let call = session.call().await?;
         let node = format!("{}/{first}", path::of_lock(options, key));
         let mut inspection = Inspection::default();
@@ -93,28 +96,28 @@ pub(crate) async fn force_release(
     if is_data(session, options, oldest).await? {
         return Err(Failure::NotALock);
     }
-    let mut any = false;
+    let mut has_deleted = false;
     // Delete the oldest hold last, because a retry after a failure recognises the group by that hold.
-    for holders in others.chunks(DELETED_AT_ONCE).chain([&holders[..1]]) {
+    for holders in others.chunks(DELETED_AT_ONCE).chain([std::slice::from_ref(oldest)]) {
         let deleted = join_all(holders.iter().map(|holder| delete(session, holder))).await;
-        any |= deleted.iter().any(|deleted| matches!(deleted, Ok(true)));
+        has_deleted |= deleted.iter().any(|deleted| matches!(deleted, Ok(true)));
         let mut failures = deleted.into_iter().filter_map(Result::err);
         if let Some(failure) = failures.next() {
-            let may_have_effect = any || failures.any(|other| !other.is_answer());
+            let may_have_effect = has_deleted || failures.any(|other| !other.is_answer());
             return released(Err(if may_have_effect { failure.uncertain() } else { failure }));
         }
     }
-    released(Ok(any))
+    released(Ok(has_deleted))
 }
 
 /// Whether a node is persistent, and so is other data whose name looks like a contender's, such as `block-0000000001`.
 async fn is_data(session: &Session, options: &ZooKeeperOptions, node: &str) -> Result<bool, Failure> {
     // Other data does not get kazoo's `__lock__` or Curator's `_c_` in its name by accident, so skip the request.
-    if options.naming == Naming::Kazoo || path::split(node).1.starts_with("_c_") {
+    if options.naming == Naming::Kazoo || path::name(node).starts_with("_c_") {
         return Ok(false);
     }
     let call = session.call().await?;
-    Ok(call.reply(call.client().check_stat(node)).await?.is_some_and(|stat| stat.ephemeral_owner == 0))
+    Ok(call.reply(call.client().check_stat(node)).await?.is_some_and(|stat| stat.ephemeral_owner == NO_OWNER))
 }
 
 /// Whether this node is the holder that an inspection has shown.
@@ -123,7 +126,7 @@ async fn is_seen(session: &Session, node: &str, seen: &Inspection) -> Result<boo
     let stat = call.reply(call.client().check_stat(node)).await?;
     let mut now = Inspection::default();
     now.held = stat.is_some();
-    now.holder = Some(path::split(node).1.to_owned());
+    now.holder = Some(path::name(node).to_owned());
     now.fencing_token = stat.and_then(|stat| u64::try_from(stat.czxid).ok()).map(FencingToken::new);
     Ok(now.has_grant_of(seen))
 }

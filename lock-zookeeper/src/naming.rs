@@ -1,6 +1,13 @@
 use lock_core::Mode;
 use lock_core::backend::ClaimId;
 
+/// The length of a claim's id in a name: as a UUID with its four hyphens, and in plain hex digits.
+const UUID_LENGTH: usize = 36;
+const HEX_LENGTH: usize = 32;
+
+/// The server pads a sequence number to this length.
+const SEQUENCE_LENGTH: usize = 10;
+
 /// How the nodes of a lock are named. All clients of a lock must use the same naming, because Curator and kazoo do not
 /// see each other's nodes. If a lock has a node of the other naming, an acquisition fails with an error.
 ///
@@ -31,16 +38,17 @@ impl Naming {
         }
     }
 
-    /// The mode of a contender. Every name that is not clearly that of a reader or a permit is a writer's.
+    /// The mode of a *contender*, a node in the queue of a lock. Every name that is not clearly that of a reader or a
+    /// permit is a writer's.
     pub(crate) fn mode(self, contender: &str) -> Mode {
         let (start, id_length, word) = match self {
-            Self::Curator => ("_c_", 36, "-lock-"),
-            Self::Kazoo => ("", 32, "__lock__"),
+            Self::Curator => ("_c_", UUID_LENGTH, "-lock-"),
+            Self::Kazoo => ("", HEX_LENGTH, "__lock__"),
         };
         let size = || {
             let rest = contender.strip_prefix(start)?.get(id_length..)?.strip_prefix(self.size_mark())?;
             let (size, rest) = rest.split_at(rest.bytes().take_while(u8::is_ascii_digit).count());
-            rest.starts_with(word).then(|| size.parse().ok())?
+            if rest.starts_with(word) { size.parse().ok() } else { None }
         };
         Mode::from_stored_size(size())
     }
@@ -62,7 +70,7 @@ impl Naming {
         let sequence = &child[child.rfind(word)? + word.len()..];
         // The counter is signed. After an overflow, the minus sign is one of the ten characters (`%010d`).
         let digits = sequence.strip_prefix('-').unwrap_or(sequence);
-        if sequence.len() < 10 || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
+        if sequence.len() < SEQUENCE_LENGTH || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
             return None;
         }
         sequence.parse().ok()

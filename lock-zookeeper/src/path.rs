@@ -75,6 +75,18 @@ pub(crate) fn prefix_fault(prefix: &str) -> Option<&'static str> {
         .then_some("it has characters other than letters, digits and `-_~:@+=,;!%.`; remove them")
 }
 
+/// A path without its last segment.
+pub(crate) fn parent(path: &str) -> &str {
+    let (parent, _name) = split(path);
+    parent
+}
+
+/// The last segment of a path.
+pub(crate) fn name(path: &str) -> &str {
+    let (_parent, name) = split(path);
+    name
+}
+
 /// The parent of a path, and its last segment.
 pub(crate) fn split(path: &str) -> (&str, &str) {
     path.rsplit_once('/').unwrap_or(("", path))

@@ -31,7 +31,7 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use futures_util::future::OptionFuture;
 use lock_core::backend::wait::Pace;
-use lock_core::backend::{Claim, Renew, Renewal, Stop};
+use lock_core::backend::{Claim, Renewal, Stop};
 use lock_core::{Lease, Moment};
 use zookeeper_client::{Acls, CreateMode, Error as ClientError, OneshotWatcher};
 
@@ -40,6 +40,7 @@ use self::node_use::NodeUse;
 pub(crate) use self::paths::CreatedPaths;
 pub(crate) use self::queue::{Obstacle, Queue};
 pub(crate) use self::recently_held::RecentlyHeld;
+use self::renewal::Replies;
 pub(crate) use self::uncertain::UncertainClaims;
 use crate::error::Failure;
 use crate::sessions::{Call, Session, SessionUse};
@@ -67,6 +68,28 @@ pub(crate) struct PositionCheck {
     pub(crate) obstacle: Option<Obstacle>,
 }
 
+/// How a wait has ended.
+pub(crate) enum WaitOutcome {
+    /// The entry holds the lock. Its lease counts from the write that was sent at this moment.
+    Admitted { sent_at: Moment },
+    /// `Locks` has stopped the wait, and the node is deleted.
+    Stopped,
+}
+
+/// What a waiter knows when it wakes.
+enum Woken {
+    /// The entry holds the lock. Its lease counts from the write that was sent at this moment.
+    Admitted { sent_at: Moment },
+    /// The waiter has to check whether it was stopped, and then its position.
+    MustCheck,
+}
+
+/// The entry of one grant in a batch of renewals, and its index there.
+pub(crate) struct BatchItem<'a> {
+    pub(crate) index: usize,
+    pub(crate) entry: &'a QueueEntry,
+}
+
 impl QueueEntry {
     /// Step 1: creates a node. The request for step 2 is sent together with it, unless the claim shares that request
     /// with other [arrivals].
@@ -85,7 +108,7 @@ impl QueueEntry {
         let mode = CreateMode::EphemeralSequential.with_acls(Acls::new(&options.acls));
         for _ in 0..PARENTS_TRIES {
             let call = session.call().await?;
-            used.note_node(true);
+            used.note_node_requested();
             let created = call.client().create(&node, label, &mode);
             let arrival = (!claim.mode.is_exclusive()).then(|| arrivals.join(session.id(), &parent));
             let sharing = arrival.as_ref().filter(|arrival| arrival.shares_list);
@@ -98,7 +121,7 @@ impl QueueEntry {
             let (created, children) = call.replies(async { tokio::join!(created, children) }).await?;
             let created = call.check(created);
             if created.as_ref().is_err_and(Failure::is_answer) {
-                used.note_node(false);
+                used.note_node_absent();
             }
             let (stat, sequence) = match created {
                 Err(Failure::Client(ClientError::NoNode)) => {
@@ -146,34 +169,33 @@ impl QueueEntry {
         Ok((self, PositionCheck { sent_at: call.sent_at, obstacle }))
     }
 
-    /// Repeats steps 4, 5, 2 and 3 until the entry holds the lock. Returns the send time of the write from which the
-    /// lease counts, or none if `stop` has fired.
+    /// Repeats steps 4, 5, 2 and 3 until the entry holds the lock, or `stop` has fired.
     pub(crate) async fn wait(
         &self,
         options: &ZooKeeperOptions,
         lease: Lease,
         mut check: PositionCheck,
         stop: &Stop,
-    ) -> Result<Option<Moment>, Failure> {
+    ) -> Result<WaitOutcome, Failure> {
         while let Some(obstacle) = check.obstacle {
             stop.report_waiting();
             // Boxed, so that a writer's future stays small.
-            let admitted = match obstacle {
-                Obstacle::Node(node) => self.watch(&node, stop).await.map(|()| None)?,
+            let woken = match obstacle {
+                Obstacle::Node(node) => self.watch(&node, stop).await.map(|()| Woken::MustCheck)?,
                 Obstacle::OnlyWriter(writer) => self.wait_for_writer(&writer, lease, stop).boxed().await?,
                 Obstacle::NoFreePermit => self.wait_for_permit(options, lease, stop).boxed().await?,
             };
             if stop.is_fired() {
                 self.leave().await?;
-                return Ok(None);
+                return Ok(WaitOutcome::Stopped);
             }
-            check = match admitted {
-                Some(sent_at) => PositionCheck { sent_at, obstacle: None },
-                None => self.check_position(options, lease).await?,
+            check = match woken {
+                Woken::Admitted { sent_at } => PositionCheck { sent_at, obstacle: None },
+                Woken::MustCheck => self.check_position(options, lease).await?,
             };
         }
         self.used.note_wait_over();
-        Ok(Some(check.sent_at))
+        Ok(WaitOutcome::Admitted { sent_at: check.sent_at })
     }
 
     /// Steps 4 and 5: waits until the node has changed or is gone, the session has ended, or `stop` has fired.
@@ -204,12 +226,10 @@ impl QueueEntry {
 
     /// Steps 4 and 5 of a reader or permit: waits for a writer that is the only obstacle. Then checks only the writer's
     /// node and ours. Otherwise a thousand readers would each list a queue of a thousand names.
-    ///
-    /// Returns the moment from which the lease counts; none if the caller has to check `stop` and the position.
-    async fn wait_for_writer(&self, writer: &str, lease: Lease, stop: &Stop) -> Result<Option<Moment>, Failure> {
+    async fn wait_for_writer(&self, writer: &str, lease: Lease, stop: &Stop) -> Result<Woken, Failure> {
         self.watch(writer, stop).await?;
         if stop.is_fired() {
-            return Ok(None);
+            return Ok(Woken::MustCheck);
         }
         let call = self.session.call().await?;
         let recent = self.recent_write(lease, &call);
@@ -221,19 +241,16 @@ impl QueueEntry {
         confirmed.map(|confirmed| call.check(confirmed)).transpose()?;
         let writer = call.check(writer)?;
         call.check(own)?.filter(|own| own.czxid == self.czxid).ok_or(Failure::NodeGone)?;
-        Ok(writer.is_none().then(|| recent.unwrap_or(call.sent_at)))
+        Ok(if writer.is_none() {
+            Woken::Admitted { sent_at: recent.unwrap_or(call.sent_at) }
+        } else {
+            Woken::MustCheck
+        })
     }
 
     /// Steps 4 and 5 at a full semaphore: waits until enough holds have ended. They end in any order, so this watches
     /// the whole queue. One request both lists the queue and sets the watch, so no deletion is missed.
-    ///
-    /// Returns the moment from which the lease counts; none if the caller has to check `stop` and the position.
-    async fn wait_for_permit(
-        &self,
-        options: &ZooKeeperOptions,
-        lease: Lease,
-        stop: &Stop,
-    ) -> Result<Option<Moment>, Failure> {
+    async fn wait_for_permit(&self, options: &ZooKeeperOptions, lease: Lease, stop: &Stop) -> Result<Woken, Failure> {
         let mut pace = Pace::new();
         loop {
             let (children, watcher, recent) = {
@@ -246,11 +263,12 @@ impl QueueEntry {
                 }
             };
             if Queue::new(children, options.naming)?.obstacle(&self.path)?.is_none() {
-                return Ok(recent);
+                // Without a recent write, the check of the position sends one.
+                return Ok(recent.map_or(Woken::MustCheck, |sent_at| Woken::Admitted { sent_at }));
             }
             tokio::select! {
                 biased;
-                () = stop.fired() => return Ok(None),
+                () = stop.fired() => return Ok(Woken::MustCheck),
                 () = changed(watcher) => {}
                 // In case the library has failed to set the watch again after a reconnect.
                 () = pace.sleep(self.session.signal(), None) => {}
@@ -305,7 +323,7 @@ impl QueueEntry {
 
     /// The path of the lock.
     fn parent(&self) -> &str {
-        path::split(&self.path).0
+        path::parent(&self.path)
     }
 }
 
@@ -323,16 +341,17 @@ fn changed(watcher: OneshotWatcher) -> impl Future<Output = ()> {
 }
 
 /// Renews the grants of one session. All their leases count from one write that changes nothing, because neither a read
-/// nor a `sync` proves that the session lives. The reads after it check that their nodes still exist.
+/// nor a `sync` proves that the session lives. The reads after it check that their nodes still exist. The answers are
+/// in the order of the batch.
 pub(crate) async fn renew(
     session: &Session,
-    batch: &[(Renew<'_>, &QueueEntry)],
+    batch: &[BatchItem<'_>],
 ) -> Result<Vec<Result<Renewal, Failure>>, Failure> {
     let call = session.long_call().await?;
-    let (confirmed, found) = renewal::confirm_and_find(&call, batch).await?;
+    let Replies { confirmed, found } = renewal::confirm_and_find(&call, batch).await?;
     call.check(confirmed)?;
     let ttl = session.ttl(call.sent_at);
-    let answers = batch.iter().zip(found).map(|((_, entry), found)| match call.check(found) {
+    let answers = batch.iter().zip(found).map(|(BatchItem { entry, .. }, exists)| match call.check(exists) {
         Ok(true) => Ok(Renewal::new(call.sent_at, ttl)),
         Ok(false) => {
             entry.note_deleted();

@@ -32,8 +32,9 @@ use zookeeper_client::{Client, Error as ClientError};
 use self::dialer::Dialer;
 use self::logins::Logins;
 pub(crate) use self::probe::report;
+pub(crate) use self::proof::report_delay;
 pub(crate) use self::session::{Call, Purpose, Session, SessionUse};
-use self::vote::{Fingerprint, Vote};
+use self::vote::{Fingerprint, Occasion, Vote};
 use crate::ZooKeeperOptions;
 use crate::error::Failure;
 use crate::servers::{Server, Servers};
@@ -43,7 +44,7 @@ use crate::servers::{Server, Servers};
 pub(crate) struct Sessions {
     dialer: Arc<Dialer>,
     /// The fingerprints of the ensemble that earlier sessions have used.
-    known: Mutex<HashSet<Fingerprint>>,
+    known_ensemble: Mutex<HashSet<Fingerprint>>,
     open: Mutex<OpenSessions>,
     connecting: Turn,
     /// Why the servers grant no session, as far as it is known. Callers that wait for another caller to connect report
@@ -62,21 +63,21 @@ struct OpenSessions {
 }
 
 impl OpenSessions {
-    /// Uses the session with the id `known`, or another one that has room. The caller holds the mutex, so a session
+    /// Uses the session with the `preferred` id, or another one that has room. The caller holds the mutex, so a session
     /// cannot be retired at the same time.
     ///
     /// A claim does not use a session whose runtime does not run, or whose server keeps failing. But a request that
     /// undoes a claim must use the claim's own session, because its node may still be created there.
-    fn enter(&mut self, purpose: Purpose, known: Option<i64>) -> Option<SessionUse> {
+    fn enter(&mut self, purpose: Purpose, preferred: Option<i64>) -> Option<SessionUse> {
         self.sessions.retain(|session| !session.is_over());
-        let known = self.sessions.iter().find(|session| known == Some(session.id()));
+        let preferred = self.sessions.iter().find(|session| preferred == Some(session.id()));
         if purpose == Purpose::Call
-            && let Some(used) = known.and_then(|session| session.enter(purpose))
+            && let Some(used) = preferred.and_then(|session| session.enter(purpose))
         {
             return Some(used);
         }
         // Newest first, so that the older sessions run out of uses and end.
-        let sessions = known.into_iter().chain(self.sessions.iter().rev());
+        let sessions = preferred.into_iter().chain(self.sessions.iter().rev());
         sessions
             .filter(|session| !session.is_stalled() && !session.is_failing())
             .filter(|session| self.runtime.as_ref().is_none_or(|runtime| session.runtime == runtime.id()))
@@ -89,7 +90,7 @@ impl Sessions {
     pub(crate) async fn new(options: &ZooKeeperOptions, servers: Servers) -> Result<Self, String> {
         Ok(Self {
             dialer: Arc::new(Dialer::new(options, servers).await?),
-            known: Mutex::default(),
+            known_ensemble: Mutex::default(),
             open: Mutex::default(),
             connecting: Turn::default(),
             faults: watch::Sender::default(),
@@ -114,26 +115,27 @@ impl Sessions {
         self.lock().runtime = Some(runtime);
     }
 
-    /// Uses the session with the id `known`, another one that has room, or a new one. One caller connects, and the
+    /// Uses the session with the `preferred` id, another one that has room, or a new one. One caller connects, and the
     /// others wait for it, each within its own timeout.
     pub(crate) async fn current(
         &self,
         options: &ZooKeeperOptions,
         purpose: Purpose,
-        known: Option<i64>,
+        preferred: Option<i64>,
     ) -> Result<SessionUse, Failure> {
-        if let Some(used) = self.lock().enter(purpose, known) {
+        if let Some(used) = self.lock().enter(purpose, preferred) {
             return Ok(used);
         }
         let limit = options.connect_limit;
         // Boxed, so that this rarely used future does not enlarge the future of every request.
-        let made = timeout(limit, self.make(options, purpose, known).boxed()).await;
+        let made = timeout(limit, self.make(options, purpose, preferred).boxed()).await;
         made.map_err(|_elapsed| Failure::ConnectTimeout(limit, self.faults.borrow().clone()))?
     }
 
     /// Uses a session that is open, if there is one.
     pub(crate) fn existing(&self) -> Option<SessionUse> {
-        self.lock().enter(Purpose::Call, None)
+        let preferred = None;
+        self.lock().enter(Purpose::Call, preferred)
     }
 
     /// Ends each session after its last use. The next claim creates a new one.
@@ -150,11 +152,11 @@ impl Sessions {
         &self,
         options: &ZooKeeperOptions,
         purpose: Purpose,
-        known: Option<i64>,
+        preferred: Option<i64>,
     ) -> Result<SessionUse, Failure> {
         // The turn ends by itself after the timeout, because its owner may be on a runtime that does not run.
         let _turn = self.connecting.take(options.connect_limit).await;
-        if let Some(used) = self.lock().enter(purpose, known) {
+        if let Some(used) = self.lock().enter(purpose, preferred) {
             return Ok(used);
         }
         let runtime = self.lock().runtime.clone();
@@ -175,9 +177,9 @@ impl Sessions {
                 Some(session)
             } else {
                 open.closed = false;
-                let full = open.sessions.last().cloned();
+                let previous = open.sessions.last().cloned();
                 open.sessions.push(session);
-                full
+                previous
             }
         };
         if let Some(leaving) = leaving
@@ -196,7 +198,7 @@ impl Sessions {
     async fn join_ensemble(&self, options: &ZooKeeperOptions) -> Result<Arc<Session>, Failure> {
         let mut refused = Vec::new();
         loop {
-            let (requested_at, digests) = (Moment::now(), self.logins().digests().len());
+            let (requested_at, digest_count) = (Moment::now(), self.logins().digests().len());
             let client = tokio::select! {
                 biased;
                 client = self.connect(&refused, options.connect_limit) => client?,
@@ -205,11 +207,11 @@ impl Sessions {
             self.dialer.request_timeout.note_login(Moment::now().saturating_duration_since(requested_at));
             let watcher = client.state_watcher();
             let start =
-                |client| Session::start(client, watcher, requested_at, digests, options, Arc::clone(&self.dialer));
+                |client| Session::start(client, watcher, requested_at, digest_count, options, Arc::clone(&self.dialer));
             if !self.servers().are_several() {
                 return Ok(start(client));
             }
-            let vote = match Vote::take(&self.dialer, options, &client, true).await {
+            let vote = match Vote::take(&self.dialer, options, &client, Occasion::NewSession).await {
                 Ok(vote) if !vote.agreeing.is_empty() => vote,
                 other => {
                     tracing::debug!(error = ?other.err(), "no server has confirmed a new session; creating another");
@@ -217,7 +219,7 @@ impl Sessions {
                     continue;
                 }
             };
-            let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut known = self.known_ensemble.lock().unwrap_or_else(PoisonError::into_inner);
             if vote.accepts(&known) {
                 let is_foreign = |server: &&Server| refused.contains(server) || vote.dissenting.contains(server);
                 for server in self.servers().all.iter().filter(is_foreign) {
@@ -227,7 +229,8 @@ impl Sessions {
                 return Ok(start(client));
             }
             refused.extend(&vote.agreeing);
-            if vote.dissenting.is_empty() || refused.len() * 2 >= self.servers().all.len() {
+            let is_majority_left = refused.len() * 2 < self.servers().all.len();
+            if vote.dissenting.is_empty() || !is_majority_left {
                 return Err(vote.failure());
             }
         }

@@ -12,9 +12,12 @@ use lock_core::backend::{
 use lock_core::{Effect, Error, ErrorKind, FencingToken, Lease, LockKey, Mode, Moment, Release, Result};
 
 use crate::error::{Failure, explain, explain_as, released};
-use crate::recipe::{self, Arrivals, CreatedPaths, PositionCheck, QueueEntry, RecentlyHeld, UncertainClaims, delete};
+use crate::recipe::{
+    self, Arrivals, BatchItem, CreatedPaths, PositionCheck, QueueEntry, RecentlyHeld, UncertainClaims, WaitOutcome,
+    delete,
+};
 use crate::servers::Servers;
-use crate::sessions::{self, Purpose, Session, SessionUse, Sessions};
+use crate::sessions::{self, Purpose, Session, SessionUse, Sessions, report_delay};
 use crate::{ZooKeeperOptions, listing, path};
 
 const NAME: &str = "zookeeper";
@@ -190,7 +193,8 @@ impl ZooKeeper {
     }
 
     async fn session(&self, purpose: Purpose) -> Result<SessionUse, Failure> {
-        self.sessions.current(&self.options, purpose, None).await
+        let preferred = None;
+        self.sessions.current(&self.options, purpose, preferred).await
     }
 
     /// Uses the session in which an earlier attempt of the claim may have created a node, or else any session.
@@ -243,7 +247,7 @@ impl ZooKeeper {
             }
             self.recently_held.remove(&claim.key);
         }
-        let (entry, check) = self.enter(claim, Purpose::Try).await?;
+        let (entry, check) = self.enter(claim, |path_length| Purpose::Try { path_length }).await?;
         if check.obstacle.is_some() {
             self.recently_held.insert(&claim.key);
             entry.leave().await.map_err(Failure::uncertain)?;
@@ -260,11 +264,11 @@ impl ZooKeeper {
     }
 
     async fn wait(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>, Failure> {
-        let (entry, check) = self.enter(claim, Purpose::Wait).await?;
+        let (entry, check) = self.enter(claim, |path_length| Purpose::Wait { path_length }).await?;
         // Boxed, so that the future of an acquisition that does not wait stays small.
         match entry.wait(&self.options, claim.lease, check, stop).boxed().await {
-            Ok(Some(sent_at)) => self.grant(claim, entry, sent_at).await.map(Some),
-            Ok(None) => Ok(None),
+            Ok(WaitOutcome::Admitted { sent_at }) => self.grant(claim, entry, sent_at).await.map(Some),
+            Ok(WaitOutcome::Stopped) => Ok(None),
             Err(failure) => Err(entry.leave_after(failure).await),
         }
     }
@@ -272,8 +276,8 @@ impl ZooKeeper {
     /// Finishes an attempt. Forgets the claim if the outcomes of this attempt and of all earlier ones are known.
     fn conclude<T>(&self, claim: &Claim, was_uncertain: bool, outcome: Result<T, Failure>) -> Result<T> {
         let outcome = outcome.map_err(|failure| self.explain(&failure, "acquire").with_key(&claim.key));
-        let known = outcome.as_ref().err().is_none_or(|error| error.effect() == Effect::None);
-        if known && !was_uncertain {
+        let is_uncertain = outcome.as_ref().is_err_and(|error| error.effect() != Effect::None);
+        if !is_uncertain && !was_uncertain {
             self.uncertain.settle(claim.id);
         }
         outcome
@@ -373,28 +377,29 @@ impl Backend for ZooKeeper {
 
     async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
         let mut answers: Vec<Option<Result<Renewal>>> = batch.iter().map(|_| None).collect();
-        let mut sessions: HashMap<i64, (Vec<usize>, Vec<(Renew<'_>, &QueueEntry)>)> = HashMap::new();
+        let mut by_session: HashMap<i64, SessionBatch<'_>> = HashMap::new();
         for (index, renew) in batch.iter().enumerate() {
             match self.renewable(renew) {
                 Ok(entry) => {
-                    let (indexes, renewals) = sessions.entry(entry.session.id()).or_default();
-                    indexes.push(index);
-                    renewals.push((*renew, entry));
+                    let empty = || SessionBatch { session: &entry.session, items: Vec::new() };
+                    by_session.entry(entry.session.id()).or_insert_with(empty).items.push(BatchItem { index, entry });
                 }
                 Err(error) => answers[index] = Some(Err(error)),
             }
         }
-        let rounds = sessions.into_values().map(async |(indexes, renewals)| {
-            let session = &renewals[0].1.session;
-            let answers = session.despite_blocked_worker(recipe::renew(session, &renewals)).await;
-            (indexes, answers.unwrap_or_else(|failure| vec![Err(failure); renewals.len()]))
+        let rounds = by_session.into_values().map(async |SessionBatch { session, items }| {
+            let renewals = session.despite_blocked_worker(recipe::renew(session, &items)).await;
+            let renewals = renewals.unwrap_or_else(|failure| vec![Err(failure); items.len()]);
+            items.into_iter().zip(renewals)
         });
         let mut rounds: FuturesUnordered<_> = rounds.collect();
         // A session that does not answer must not delay the renewals of a session that does.
-        let straggler_timeout = batch.iter().map(|renew| renew.ttl).min().unwrap_or_default() / 6;
+        let shortest_ttl = batch.iter().map(|renew| renew.ttl).min().unwrap_or_default();
+        let straggler_timeout = shortest_ttl / 6;
+        // Only the answer of the first session starts that timeout.
         let mut limit = Duration::MAX;
-        while let Ok(Some((indexes, renewals))) = timeout(limit, rounds.next()).await {
-            for (index, renewal) in indexes.into_iter().zip(renewals) {
+        while let Ok(Some(round)) = timeout(limit, rounds.next()).await {
+            for (BatchItem { index, .. }, renewal) in round {
                 answers[index] = Some(renewal.map_err(|failure| self.renew_error(&failure, &batch[index])));
             }
             limit = straggler_timeout;
@@ -440,24 +445,30 @@ impl Backend for ZooKeeper {
     }
 
     async fn close(&self) -> Result<()> {
-        // The driver waits for two request timeouts, and the end of the sessions may need one.
+        // `Locks` waits for two request timeouts, and the end of the sessions may need one.
         self.created_paths.close(self.options.request_limit / 4 * 3).await;
         self.sessions.close().await.map_err(|failure| self.explain(&failure, "close"))
     }
 }
 
-/// Returns the ttl that is proven, and the send time of the request that proves it. If the session was silent for long,
-/// one write proves only a short ttl. This function then sends a second write, once the follower has reported the first
-/// to the leader (see `sessions/proof.rs`).
+/// The grants of a batch of renewals that belong to one session.
+struct SessionBatch<'a> {
+    session: &'a Session,
+    items: Vec<BatchItem<'a>>,
+}
+
+/// Returns the send time of the request that proves a ttl, and that ttl. If the session was silent for long, one write
+/// proves only a short ttl. This function then sends a second write, once the follower has reported the first to the
+/// leader (see `sessions/proof.rs`).
 async fn prove_ttl(session: &Session, lease: Lease, sent_at: Moment) -> Result<(Moment, Duration), Failure> {
-    let soon = session.timeout() / 4;
+    let report_delay = report_delay(session.timeout());
     let ttl = session.ttl(sent_at);
     // A renewed lease gets more at its next renewal. A fixed lease must have its full length from the start.
-    let needed = if lease.is_renewed() { lease.ttl().min(soon) } else { lease.ttl() };
+    let needed = if lease.is_renewed() { lease.ttl().min(report_delay) } else { lease.ttl() };
     if ttl >= needed {
         return Ok((sent_at, ttl));
     }
-    tokio::time::sleep(sent_at.saturating_add(soon).remaining()).await;
+    tokio::time::sleep(sent_at.saturating_add(report_delay).remaining()).await;
     let call = session.call().await?;
     call.reply(call.confirm()).await?;
     Ok((call.sent_at, session.ttl(call.sent_at)))

@@ -23,15 +23,25 @@ const OWN_LISTS: usize = 8;
 /// A shared request. Any claim can poll it, because the runtime of the claim that started it may have stopped.
 type Request<T> = OnceLock<Shared<BoxFuture<'static, T>>>;
 
-/// The requests that the newest claims share, by session id and lock path.
+/// The queue in a list that the server has sent, or why that list is not a valid queue.
+type Listed = Result<Arc<Queue>, Failure>;
+
+/// The requests that the newest claims share.
 #[derive(Debug, Default)]
-pub(crate) struct Arrivals(Mutex<HashMap<(i64, String), Weak<Requests>>>);
+pub(crate) struct Arrivals(Mutex<HashMap<LockInSession, Weak<Requests>>>);
+
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct LockInSession {
+    session: i64,
+    path: String,
+}
 
 /// The requests that several claims share. No further claim can join once either request has started.
 #[derive(Default)]
 struct Requests {
     path: Request<Result<(), Failure>>,
-    list: Request<Result<Result<Arc<Queue>, Failure>, ClientError>>,
+    /// The reply as it arrived, because each claim checks it with its own [`Call`].
+    list: Request<Result<Listed, ClientError>>,
 }
 
 /// A claim between its create and its list.
@@ -48,11 +58,12 @@ impl Arrivals {
             // Remove the unused entries before the table grows.
             all.retain(|_, requests| requests.strong_count() > 0);
         }
-        let latest = all.entry((session, parent.to_owned())).or_default();
+        let latest = all.entry(LockInSession { session, path: parent.to_owned() }).or_default();
         let is_open = |requests: &Arc<Requests>| requests.path.get().is_none() && requests.list.get().is_none();
         let requests = latest.upgrade().filter(is_open).unwrap_or_default();
         *latest = Arc::downgrade(&requests);
-        Arrival { shares_list: latest.strong_count() > OWN_LISTS, requests }
+        let claims = latest.strong_count();
+        Arrival { shares_list: claims > OWN_LISTS, requests }
     }
 }
 

@@ -34,6 +34,6 @@ pub(super) fn obstacle(modes: &[Mode], path_of: impl Fn(usize) -> String) -> Opt
     // The nearest writer, because the claim cannot hold the lock while that node exists.
     let Some(writer) = modes.iter().rposition(|mode| mode.is_exclusive()) else { return Some(Obstacle::NoFreePermit) };
     let others = modes[..writer].iter().chain(&modes[writer + 1..]).copied();
-    let is_all = holders(others) == modes.len() - 1;
-    Some(if is_all { Obstacle::OnlyWriter(path_of(writer)) } else { Obstacle::Node(path_of(writer)) })
+    let is_only_obstacle = holders(others) == modes.len() - 1;
+    Some(if is_only_obstacle { Obstacle::OnlyWriter(path_of(writer)) } else { Obstacle::Node(path_of(writer)) })
 }

@@ -25,7 +25,7 @@ impl NodeUse {
     /// Notes that the server has confirmed that the node is gone.
     pub(super) fn note_deleted(&self) {
         if let Some(used) = &mut *self.used() {
-            used.note_node(false);
+            used.note_node_absent();
         }
     }
 

@@ -52,14 +52,22 @@ pub(crate) struct CreatedPaths {
 #[derive(Debug, Default)]
 struct State {
     pending: BTreeSet<CreatedPath>,
-    /// The start of the current minute, and how many paths were created since.
-    minute: Option<(Moment, usize)>,
+    /// None before the first path.
+    minute: Option<Minute>,
     /// The paths that this client has deleted. If it creates one again, that lock is used regularly, so the first check
     /// waits for a minute.
     deleted: HashSet<String>,
     /// Whether the backend was closed, and has created no path since. Each path then gets one last check.
     is_closed: bool,
     task: Option<JoinHandle<()>>,
+}
+
+/// The current minute.
+#[derive(Clone, Copy, Debug)]
+struct Minute {
+    start: Moment,
+    /// How many paths were created since the start.
+    created: usize,
 }
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -115,9 +123,9 @@ impl CreatedPaths {
     fn note(self: &Arc<Self>, path: &str, czxid: i64) {
         let (now, mut state) = (Moment::now(), self.state());
         state.is_closed = false;
-        let minute = state.minute.filter(|(start, _)| now.saturating_duration_since(*start) < MINUTE);
-        let (start, created) = minute.unwrap_or((now, 0));
-        state.minute = Some((start, created + 1));
+        let minute = state.minute.filter(|minute| now.saturating_duration_since(minute.start) < MINUTE);
+        let Minute { start, created } = minute.unwrap_or(Minute { start: now, created: 0 });
+        state.minute = Some(Minute { start, created: created + 1 });
         if created < LEFT_TO_SERVER || state.pending.len() >= MAX_PENDING {
             return;
         }

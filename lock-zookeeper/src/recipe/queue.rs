@@ -11,7 +11,15 @@ use crate::sessions::Call;
 /// The contenders for a lock in their order. The first one holds it, alone or with a [group].
 #[derive(Clone, Debug)]
 pub(crate) struct Queue {
-    contenders: Vec<(i64, String, Mode)>,
+    contenders: Vec<Contender>,
+}
+
+/// A node in the queue, of a holder or of a waiter.
+#[derive(Clone, Debug)]
+struct Contender {
+    sequence: i64,
+    name: String,
+    mode: Mode,
 }
 
 /// What a claim waits for.
@@ -39,7 +47,7 @@ impl Queue {
             match naming.sequence(&child) {
                 Some(sequence) => {
                     let mode = naming.mode(&child);
-                    contenders.push((sequence, child, mode));
+                    contenders.push(Contender { sequence, name: child, mode });
                 }
                 None if naming.other().sequence(&child).is_some() => {
                     return Err(Failure::OtherNaming { child, naming });
@@ -47,12 +55,12 @@ impl Queue {
                 None => {}
             }
         }
-        contenders.sort_unstable_by(|one, other| (one.0, &one.1).cmp(&(other.0, &other.1)));
+        contenders.sort_unstable_by(|one, other| (one.sequence, &one.name).cmp(&(other.sequence, &other.name)));
         Ok(Self { contenders })
     }
 
     pub(crate) fn first(&self) -> Option<&str> {
-        self.contenders.first().map(|(_, name, _)| &**name)
+        self.contenders.first().map(|contender| &*contender.name)
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -61,7 +69,7 @@ impl Queue {
 
     /// The nodes that hold the lock. Their clients may not have noticed it yet.
     pub(crate) fn holders(&self) -> impl ExactSizeIterator<Item = &str> {
-        self.contenders[..group::holders(self.modes())].iter().map(|(_, name, _)| &**name)
+        self.contenders[..group::holders(self.modes())].iter().map(|contender| &*contender.name)
     }
 
     /// Whether readers or permits hold the lock.
@@ -76,25 +84,25 @@ impl Queue {
 
     /// The nodes of one claim, in their order.
     pub(crate) fn of<'a>(&'a self, stem: &'a str) -> impl Iterator<Item = &'a str> {
-        self.contenders.iter().map(|(_, name, _)| &**name).filter(move |name| name.starts_with(stem))
+        self.contenders.iter().map(|contender| &*contender.name).filter(move |name| name.starts_with(stem))
     }
 
     pub(crate) fn remove(&mut self, name: &str) {
-        self.contenders.retain(|(_, contender, _)| contender != name);
+        self.contenders.retain(|contender| contender.name != name);
     }
 
     /// What the node at `path` waits for; none if it holds the lock.
     pub(crate) fn obstacle(&self, path: &str) -> Result<Option<Obstacle>, Failure> {
         let (parent, name) = path::split(path);
-        let index = self.contenders.iter().position(|(_, contender, _)| contender == name).ok_or(Failure::NodeGone)?;
-        let path_of = |index: usize| format!("{parent}/{}", self.contenders[index].1);
-        if self.contenders[index].2.is_exclusive() {
+        let index = self.contenders.iter().position(|contender| contender.name == name).ok_or(Failure::NodeGone)?;
+        let path_of = |index: usize| format!("{parent}/{}", self.contenders[index].name);
+        if self.contenders[index].mode.is_exclusive() {
             return Ok(index.checked_sub(1).map(path_of).map(Obstacle::Node));
         }
         Ok(group::obstacle(&self.modes().take(index + 1).collect::<Vec<_>>(), path_of))
     }
 
     fn modes(&self) -> impl Iterator<Item = Mode> {
-        self.contenders.iter().map(|(_, _, mode)| *mode)
+        self.contenders.iter().map(|contender| contender.mode)
     }
 }

@@ -18,9 +18,23 @@ const HEAD_START: Duration = Duration::from_millis(250);
 /// How long the search for addresses may delay a login.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// How the client library gets to a server.
+enum Route {
+    ByName,
+    /// By one address, which has replaced the name.
+    Pinned,
+}
+
+/// The first connection that has opened.
+struct Opened<T> {
+    stream: T,
+    /// Whether an earlier address has still not answered.
+    has_overtaken: bool,
+}
+
 /// Connects to the first address of the server that answers.
 pub(super) async fn connect(server: &Server) -> io::Result<TcpStream> {
-    Ok(first_that_answers(resolve(server).await?, TcpStream::connect).await?.0)
+    Ok(first_that_answers(resolve(server).await?, TcpStream::connect).await?.stream)
 }
 
 /// Returns the servers to pass to the client library. If it could reach no server by name, this replaces the names by
@@ -29,8 +43,8 @@ pub(super) async fn avoid_silent(servers: &Servers) -> Servers {
     let mut pinned = servers.clone();
     let search = async {
         let mut checks: FuturesUnordered<_> = pinned.all.iter_mut().map(pin_if_silent).collect();
-        while let Some(is_pinned) = checks.next().await {
-            if matches!(is_pinned, Ok(false)) {
+        while let Some(route) = checks.next().await {
+            if matches!(route, Ok(Route::ByName)) {
                 return true;
             }
         }
@@ -40,30 +54,31 @@ pub(super) async fn avoid_silent(servers: &Servers) -> Servers {
     if has_usable_name { servers.clone() } else { pinned }
 }
 
-async fn pin_if_silent(server: &mut Server) -> io::Result<bool> {
+async fn pin_if_silent(server: &mut Server) -> io::Result<Route> {
     let addresses = resolve(server).await?;
     // The connector's own TLS needs the name.
     if addresses.len() == 1 || server.is_tls {
-        return Ok(false);
+        return Ok(Route::ByName);
     }
-    let (stream, has_overtaken) = first_that_answers(addresses, TcpStream::connect).await?;
-    if has_overtaken {
-        server.pin(stream.peer_addr()?);
+    let Opened { stream, has_overtaken } = first_that_answers(addresses, TcpStream::connect).await?;
+    if !has_overtaken {
+        return Ok(Route::ByName);
     }
-    Ok(has_overtaken)
+    server.pin(stream.peer_addr()?);
+    Ok(Route::Pinned)
 }
 
 async fn resolve(server: &Server) -> io::Result<Vec<SocketAddr>> {
     Ok(lookup_host((&*server.host, server.port)).await?.collect())
 }
 
-/// Returns the first connection that opens, and whether an earlier address has still not answered.
+/// Tries the addresses in their order, and gives each a head start over the next.
 async fn first_that_answers<T: Send, F: Future<Output = io::Result<T>> + Send>(
     addresses: Vec<SocketAddr>,
     open: impl Fn(SocketAddr) -> F + Send,
-) -> io::Result<(T, bool)> {
+) -> io::Result<Opened<T>> {
     let (mut untried, mut running) = (addresses.into_iter().enumerate(), FuturesUnordered::new());
-    let (mut failed, mut last) = (Vec::new(), io::Error::other("the name has no address"));
+    let (mut failed, mut last_error) = (Vec::new(), io::Error::other("the name has no address"));
     loop {
         if let Some((place, address)) = untried.next() {
             let opening = open(address);
@@ -72,12 +87,15 @@ async fn first_that_answers<T: Send, F: Future<Output = io::Result<T>> + Send>(
         tokio::select! {
             biased;
             ended = running.next() => match ended {
-                Some((place, Ok(stream))) => return Ok((stream, (0..place).any(|earlier| !failed.contains(&earlier)))),
+                Some((place, Ok(stream))) => {
+                    let has_overtaken = (0..place).any(|earlier| !failed.contains(&earlier));
+                    return Ok(Opened { stream, has_overtaken });
+                }
                 Some((place, Err(error))) => {
                     failed.push(place);
-                    last = error;
+                    last_error = error;
                 }
-                None => return Err(last),
+                None => return Err(last_error),
             },
             () = sleep(HEAD_START), if untried.len() > 0 => {}
         }
@@ -103,7 +121,8 @@ mod tests {
             ([0, 0], None),
         ] {
             let addresses = ports.map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
-            assert_eq!(first_that_answers(addresses.into(), open).await.ok(), expected, "{ports:?}");
+            let opened = first_that_answers(addresses.into(), open).await.ok();
+            assert_eq!(opened.map(|opened| (opened.stream, opened.has_overtaken)), expected, "{ports:?}");
         }
     }
 }

@@ -204,7 +204,8 @@ impl ClientSpawner<'_> {
 impl Spawn for ClientSpawner<'_> {
     fn spawn(&self, task: Task) {
         let tunnels = Arc::clone(&self.tunnels);
-        let client = yielding(self.quiet(Box::into_pin(task.future)), || true).map(move |()| drop(tunnels));
+        let is_shared = || true;
+        let client = yielding(self.quiet(Box::into_pin(task.future)), is_shared).map(move |()| drop(tunnels));
         let mut tasks = self.dialer.tasks();
         tasks.retain(|task| !task.is_finished());
         tasks.push(MovableTask::spawn(&Handle::current(), client));

@@ -25,6 +25,11 @@ const RESOLUTION: u32 = 64;
 /// How many answers are kept: enough to cover twice the session timeout.
 const MAX_ANSWERS: usize = 2 * RESOLUTION as usize;
 
+/// How long a follower may need to report a request to the leader: half of the longest tick for this session timeout.
+pub(crate) fn report_delay(timeout: Duration) -> Duration {
+    timeout / 4
+}
+
 /// The send times of the requests that the session's server has answered, in order.
 #[derive(Debug)]
 pub(crate) struct Proofs {
@@ -77,9 +82,9 @@ impl Proofs {
 
     /// The ttl, counted from `sent_at`, that a write sent at that moment has proven. Zero if it proves nothing.
     pub(crate) fn ttl(&self, sent_at: Moment) -> Duration {
-        let passed_on = |at: &&Moment| at.saturating_add(self.timeout / 4) <= sent_at;
-        let before = self.answered.iter().rev().find(passed_on).copied().unwrap_or(self.requested_at);
-        // The driver allows for clock drift only over the ttl, which is at most half the timeout. This bound spans the
+        let is_reported = |at: &&Moment| at.saturating_add(report_delay(self.timeout)) <= sent_at;
+        let before = self.answered.iter().rev().find(is_reported).copied().unwrap_or(self.requested_at);
+        // `Locks` allows for clock drift only over the ttl, which is at most half the timeout. This bound spans the
         // whole timeout, so it needs its own allowance.
         let end = before.saturating_add(self.timeout.saturating_sub(drift(self.timeout)));
         end.saturating_duration_since(sent_at).min(self.timeout / 2)

@@ -40,7 +40,7 @@ pub(crate) struct Session {
     /// Whether the user has set no request timeout, so that the session adapts to a slow server.
     has_adaptive_timeout: bool,
     /// The length of the path at the end of the connect string, which the server puts before all other paths.
-    chroot: usize,
+    chroot_length: usize,
     nodes: PathBudget,
     waits: PathBudget,
     proofs: Mutex<Proofs>,
@@ -51,13 +51,20 @@ pub(crate) struct Session {
     states: watch::Receiver<SessionState>,
     /// When the session's task last ran. The client's own task is on the same runtime.
     last_run: Mutex<Moment>,
-    /// The times of the first and the last server fault since the last normal answer.
-    faults: Mutex<Option<(Moment, Moment)>>,
+    /// The server faults since the last normal answer, if there are any.
+    faults: Mutex<Option<Faults>>,
     /// Notified when the server answers `NoAuth`.
     denied: Arc<Notify>,
     pub(crate) releases: Releases,
     over: AtomicBool,
     loss: LossSignal,
+}
+
+/// When a series of server faults began, and when the latest came.
+#[derive(Clone, Copy)]
+struct Faults {
+    first: Moment,
+    last: Moment,
 }
 
 /// Counts the uses of a session, and ends a retired one after its last use.
@@ -66,7 +73,7 @@ struct Usage {
     client: Option<Arc<Client>>,
     approval: Approval,
     /// How many digests the client has presented, at least.
-    digests: usize,
+    digest_count: usize,
     uses: usize,
     retired: bool,
 }
@@ -81,10 +88,10 @@ impl Usage {
 /// What a session is needed for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// To try to acquire a lock. The number is the length of the path of the claim's node.
-    Try(usize),
+    /// To try to acquire a lock. The path is that of the claim's node.
+    Try { path_length: usize },
     /// To wait for a lock. This also watches a node whose path has the same length.
-    Wait(usize),
+    Wait { path_length: usize },
     /// To send one request. If the backend is closed, the session ends after the request.
     Call,
 }
@@ -105,10 +112,15 @@ impl SessionUse {
         &self.session
     }
 
-    /// Notes whether the claim's node may exist now. If it may exist when the use ends, its bytes stay reserved. A
-    /// reservation that is too high only makes a new session necessary earlier.
-    pub(crate) const fn note_node(&mut self, may_exist: bool) {
-        self.node_may_exist = may_exist;
+    /// Notes that the claim's node may exist from now on. If that is still so when the use ends, its bytes stay
+    /// reserved. A reservation that is too high only makes a new session necessary earlier.
+    pub(crate) const fn note_node_requested(&mut self) {
+        self.node_may_exist = true;
+    }
+
+    /// Notes that the server has refused the claim's node, or has confirmed that it is gone.
+    pub(crate) const fn note_node_absent(&mut self) {
+        self.node_may_exist = false;
     }
 
     /// Notes that the claim does not wait any more.
@@ -148,7 +160,7 @@ impl Session {
         client: Client,
         watcher: StateWatcher,
         requested_at: Moment,
-        digests: usize,
+        digest_count: usize,
         options: &ZooKeeperOptions,
         dialer: Arc<Dialer>,
     ) -> Arc<Self> {
@@ -158,10 +170,16 @@ impl Session {
         let session = Arc::new(Self {
             id: client.session_id().0,
             runtime: Handle::current().id(),
-            chroot: client.path().len(),
+            chroot_length: client.path().len(),
             nodes: PathBudget::new(NODE_BYTES),
             waits: PathBudget::new(WAIT_BYTES),
-            usage: Mutex::new(Usage { client: Some(Arc::new(client)), approval, digests, uses: 0, retired: false }),
+            usage: Mutex::new(Usage {
+                client: Some(Arc::new(client)),
+                approval,
+                digest_count,
+                uses: 0,
+                retired: false,
+            }),
             dialer,
             timeout,
             request_timeout: options.request_limit,
@@ -202,7 +220,9 @@ impl Session {
 
     /// Whether the session's runtime does not run, so that no request is answered until it runs again.
     pub(crate) fn is_stalled(&self) -> bool {
-        let limit = ((self.timeout / 8).min(PROOF_INTERVAL) + self.current_request_timeout()) * 2;
+        // The task runs at each heartbeat. Allow it to miss one.
+        let longest_interval = (self.timeout / 8).min(PROOF_INTERVAL);
+        let limit = (longest_interval + self.current_request_timeout()) * 2;
         let last_run = *self.last_run.lock().unwrap_or_else(PoisonError::into_inner);
         Moment::now().saturating_duration_since(last_run) > limit
     }
@@ -210,7 +230,8 @@ impl Session {
     /// Whether the server has answered only with server faults for a whole request timeout. The client library stays
     /// with a server for as long as the connection works, so only a new session can reach another one.
     pub(crate) fn is_failing(&self) -> bool {
-        self.faults().is_some_and(|(first, last)| last.saturating_duration_since(first) >= self.request_timeout)
+        self.faults()
+            .is_some_and(|Faults { first, last }| last.saturating_duration_since(first) >= self.request_timeout)
     }
 
     /// Fires when the server has ended the session, or a vote has found that its server has left the ensemble.
@@ -307,10 +328,10 @@ impl Session {
     /// Adds a use, unless the session has ended or has no room for the claim's paths.
     pub(crate) fn enter(self: &Arc<Self>, purpose: Purpose) -> Option<SessionUse> {
         let (node, wait) = match purpose {
-            Purpose::Try(path) => (Some(self.nodes.reserve(self.chroot + path)?), None),
-            Purpose::Wait(path) => {
-                let path = self.chroot + path;
-                (Some(self.nodes.reserve(path)?), Some(self.waits.reserve(path)?))
+            Purpose::Try { path_length } => (Some(self.nodes.reserve(self.chroot_length + path_length)?), None),
+            Purpose::Wait { path_length } => {
+                let bytes = self.chroot_length + path_length;
+                (Some(self.nodes.reserve(bytes)?), Some(self.waits.reserve(bytes)?))
             }
             Purpose::Call => (None, None),
         };
@@ -359,7 +380,7 @@ impl Session {
         let watcher = client.state_watcher();
         let usage = &mut *self.usage();
         *usage.client.as_mut()? = Arc::new(client);
-        usage.digests = 0;
+        usage.digest_count = 0;
         Some(watcher)
     }
 
@@ -367,13 +388,13 @@ impl Session {
     fn present_digests(&self) -> usize {
         let (usage, digests) = (&mut *self.usage(), self.dialer.logins.digests());
         if let Some(client) = &usage.client {
-            for digest in &digests[usage.digests..] {
+            for digest in &digests[usage.digest_count..] {
                 // The client library sends it now, and again on each new connection.
                 drop(client.auth(DIGEST, digest.as_bytes()));
             }
         }
-        usage.digests = digests.len();
-        usage.digests
+        usage.digest_count = digests.len();
+        usage.digest_count
     }
 
     /// How often the session's task sends a request, so that the session is never silent for long.
@@ -399,7 +420,7 @@ impl Session {
 
     fn note_fault(&self) {
         let now = Moment::now();
-        self.faults().get_or_insert((now, now)).1 = now;
+        self.faults().get_or_insert(Faults { first: now, last: now }).last = now;
     }
 
     fn note_end(&self, error: ClientError) -> Failure {
@@ -414,7 +435,7 @@ impl Session {
         self.usage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn faults(&self) -> MutexGuard<'_, Option<(Moment, Moment)>> {
+    fn faults(&self) -> MutexGuard<'_, Option<Faults>> {
         self.faults.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

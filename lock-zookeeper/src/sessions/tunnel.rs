@@ -30,6 +30,9 @@ use crate::servers::{Server, Servers};
 /// How many bytes may precede the ticket. They hold only the session request and the connector's own credentials.
 const BEFORE_TICKET: usize = 64 << 10;
 
+/// Each request begins with its length, in this many bytes.
+const LENGTH_BYTES: usize = size_of::<u32>();
+
 type Ticket = [u8; 16];
 
 /// Opens a tunnel to each server. Returns the connector and the connect string that use them, and their tasks.
@@ -74,8 +77,8 @@ impl Tunnel {
     async fn forward(&self, mut local: TcpStream, mut sent: Vec<u8>) -> io::Result<()> {
         local.set_nodelay(true)?;
         // Send the credentials only after the session request is answered. A server with Netty may answer them first.
-        let length = sent.first_chunk().map_or(0, |length| 4 + u32::from_be_bytes(*length) as usize);
-        let mut waiting = sent.split_off(length.min(sent.len()));
+        let request_end = sent.first_chunk().map_or(0, |length| LENGTH_BYTES + u32::from_be_bytes(*length) as usize);
+        let mut waiting = sent.split_off(request_end.min(sent.len()));
         let given_up = async { while local.read_buf(&mut waiting).await.is_ok_and(|read| read > 0) {} };
         let asking = async {
             let mut remote = self.tls.connect(&self.server).await?;

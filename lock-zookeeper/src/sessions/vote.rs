@@ -54,8 +54,26 @@ pub(super) enum Fingerprint {
     Address(String),
 }
 
-/// The zxid and the time of a node's creation; none if the node cannot be seen.
-type Origin = Option<(i64, i64)>;
+/// Why the servers vote.
+#[derive(Clone, Copy)]
+pub(super) enum Occasion {
+    NewSession,
+    Reconnection,
+}
+
+/// The transaction and the time of a node's creation. They differ between nodes of the same name in two ensembles.
+#[derive(PartialEq, Eq)]
+struct Origin {
+    czxid: i64,
+    ctime: i64,
+}
+
+/// The answer of one server.
+struct Ballot {
+    /// None if the node cannot be seen there.
+    origin: Option<Origin>,
+    fingerprint: Fingerprint,
+}
 
 impl<'a> Vote<'a> {
     /// Asks all servers at once, until more than half of them agree. For a new session, the caller limits the wait for
@@ -64,7 +82,7 @@ impl<'a> Vote<'a> {
         dialer: &'a Dialer,
         options: &ZooKeeperOptions,
         client: &Client,
-        is_new: bool,
+        occasion: Occasion,
     ) -> Result<Self, ClientError> {
         let marker = mark(client, options).await?;
         // If the user may not create the marker, compare the prefix's node instead.
@@ -75,13 +93,18 @@ impl<'a> Vote<'a> {
             pending.push(ask(dialer, server, node).map(move |answer| (server, answer)));
         }
         let end_from_now = || Moment::now().saturating_add(options.request_limit.min(options.connect_limit / 4));
-        let (mut vote, mut end) = (Self::default(), (!is_new).then(end_from_now));
+        let mut end = match occasion {
+            // The first answer starts the timeout.
+            Occasion::NewSession => None,
+            Occasion::Reconnection => Some(end_from_now()),
+        };
+        let mut vote = Self::default();
         while !vote.has_majority
             && let Ok(Some((server, answer))) =
                 timeout(end.map_or(Duration::MAX, |end: Moment| end.remaining()), pending.next()).await
         {
             match answer {
-                Ok((found, fingerprint)) if found == expected => {
+                Ok(Ballot { origin, fingerprint }) if origin == expected => {
                     vote.agreeing.push(server);
                     vote.fingerprints.insert(fingerprint);
                     vote.has_majority = vote.agreeing.len() > dialer.servers.all.len() / 2;
@@ -111,7 +134,7 @@ impl<'a> Vote<'a> {
         options: &ZooKeeperOptions,
         client: &Client,
     ) -> Result<Verdict, ClientError> {
-        let vote = Self::take(dialer, options, client, false).await?;
+        let vote = Self::take(dialer, options, client, Occasion::Reconnection).await?;
         Ok(if vote.has_majority || vote.dissenting.is_empty() {
             Verdict::Accepted
         } else if vote.dissenting.len() > dialer.servers.all.len() / 2 {
@@ -124,8 +147,9 @@ impl<'a> Vote<'a> {
     /// Whether a new session may be used. Without a majority, no server may dissent, and the ensemble must be the one
     /// that is `known` from earlier sessions.
     pub(super) fn accepts(&self, known: &HashSet<Fingerprint>) -> bool {
-        self.has_majority
-            || (self.dissenting.is_empty() && (known.is_empty() || !known.is_disjoint(&self.fingerprints)))
+        let is_first_session = known.is_empty();
+        let is_recognised = !known.is_disjoint(&self.fingerprints);
+        self.has_majority || (self.dissenting.is_empty() && (is_first_session || is_recognised))
     }
 
     /// Says why the session is not accepted.
@@ -181,7 +205,7 @@ async fn mark(client: &Client, options: &ZooKeeperOptions) -> Result<Option<Stri
         let marker = format!("{parent}/%marker-{:032x}", ClaimId::random().bits());
         match client.create(&marker, &[], &mode).await {
             Ok(_) => return Ok(Some(marker)),
-            Err(ClientError::NoNode) if !parent.is_empty() => parent = path::split(parent).0,
+            Err(ClientError::NoNode) if !parent.is_empty() => parent = path::parent(parent),
             Err(error) if refuses_nodes(&error) => return Ok(None),
             Err(error) => return Err(error),
         }
@@ -189,7 +213,7 @@ async fn mark(client: &Client, options: &ZooKeeperOptions) -> Result<Option<Stri
 }
 
 /// Reads a node at one server, even if its logins are slow.
-async fn ask(dialer: &Dialer, server: &Server, node: &str) -> Result<(Origin, Fingerprint), ClientError> {
+async fn ask(dialer: &Dialer, server: &Server, node: &str) -> Result<Ballot, ClientError> {
     let fallback = async {
         let client = dialer.connect_as_fallback(&dialer.servers.only(|one| one == server)).await?;
         Some(read(client, server, node).await)
@@ -203,7 +227,7 @@ async fn ask(dialer: &Dialer, server: &Server, node: &str) -> Result<(Origin, Fi
 
 /// Retries while the server's port is open. Our servers grant no session during an election, so without retries only
 /// the servers of another ensemble would vote.
-async fn ask_while_open(dialer: &Dialer, server: &Server, node: &str) -> Result<(Origin, Fingerprint), ClientError> {
+async fn ask_while_open(dialer: &Dialer, server: &Server, node: &str) -> Result<Ballot, ClientError> {
     loop {
         let answer = dialer.connect_to(server).and_then(|client| read(client, server, node)).await;
         if matches!(answer, Ok(_) | Err(ClientError::AuthFailed)) || addresses::connect(server).await.is_err() {
@@ -213,20 +237,21 @@ async fn ask_while_open(dialer: &Dialer, server: &Server, node: &str) -> Result<
     }
 }
 
-async fn read(client: Client, server: &Server, node: &str) -> Result<(Origin, Fingerprint), ClientError> {
+async fn read(client: Client, server: &Server, node: &str) -> Result<Ballot, ClientError> {
     let (origin, config) = tokio::join!(origin(&client, node), client.get_config());
     let fingerprint = match config {
         Ok((members, _)) if !members.is_empty() => Fingerprint::Members(members),
         Err(error) if !is_answer(&error) => return Err(error),
         _ => Fingerprint::Address(server.to_string()),
     };
-    Ok((origin?, fingerprint))
+    Ok(Ballot { origin: origin?, fingerprint })
 }
 
-async fn origin(client: &Client, node: &str) -> Result<Origin, ClientError> {
+/// Returns none if the node cannot be seen.
+async fn origin(client: &Client, node: &str) -> Result<Option<Origin>, ClientError> {
     let (synced, found) = tokio::join!(client.sync("/"), client.check_stat(node));
     match synced.and(found) {
         Err(ClientError::NoAuth) => Ok(None),
-        found => Ok(found?.map(|stat| (stat.czxid, stat.ctime))),
+        found => Ok(found?.map(|stat| Origin { czxid: stat.czxid, ctime: stat.ctime })),
     }
 }

@@ -68,7 +68,7 @@ async fn a_cut_connection_loses_no_lock_and_no_waiter_with_many_watched_paths() 
     assert!(is_renewed().await);
 }
 
-/// With a check for each node, the last answers would come too late, and the driver would repeat those renewals behind
+/// With a check for each node, the last answers would come too late, and the keeper would repeat those renewals behind
 /// the next ones.
 #[tokio::test(flavor = "multi_thread")]
 async fn many_locks_are_renewed_by_one_list_that_shows_the_lost_one() {

@@ -47,7 +47,7 @@ async fn a_node_is_found_again_after_a_lost_reply() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_driver_hides_a_lost_reply() {
+async fn lock_core_hides_a_lost_reply() {
     let fixture = Fixture::new().await;
     let (ours, admin) = (fixture.proxied().await, fixture.admin().await);
     make_path(&ours, "hidden").await;

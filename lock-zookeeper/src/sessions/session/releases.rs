@@ -22,9 +22,17 @@ const MAX_IN_FLIGHT: usize = 8;
 const LONGEST_WAIT: Duration = Duration::from_millis(20);
 
 pub(crate) struct Releases {
-    /// Collects the paths of nodes. An answer says whether their transaction has deleted them.
-    collected: Batches<Vec<String>, Result<bool, Failure>>,
+    /// Collects the paths of nodes.
+    collected: Batches<Vec<String>, Result<BatchAnswer, Failure>>,
     turns: Arc<Semaphore>,
+}
+
+/// What a shared transaction has done.
+#[derive(Clone, Copy)]
+enum BatchAnswer {
+    Deleted,
+    /// It has deleted nothing, so each release needs a request of its own.
+    SendAlone,
 }
 
 impl Releases {
@@ -51,23 +59,24 @@ impl Releases {
         let Ok::<_, Infallible>(outcome) = running.in_turn(path.len(), |all| all.push(path.into()), turn, send).await;
         match outcome {
             Outcome::Alone(_held_until_the_reply) => alone.await,
-            Outcome::Answered(Ok(false)) => alone.await,
-            Outcome::Answered(answer) => answer,
+            Outcome::Answered(answer) => match answer? {
+                BatchAnswer::Deleted => Ok(true),
+                BatchAnswer::SendAlone => alone.await,
+            },
         }
     }
 }
 
-/// Returns whether it has deleted the nodes.
-async fn delete_all(session: &Session, paths: &[String]) -> Result<bool, Failure> {
+async fn delete_all(session: &Session, paths: &[String]) -> Result<BatchAnswer, Failure> {
     let call = session.call().await?;
     let mut transaction = call.client().new_multi_writer();
     for path in paths {
         transaction.add_delete(path, None)?;
     }
     match call.replies(transaction.commit()).await? {
-        Ok(_) => call.check(Ok(true)),
-        Err(MultiWriteError::OperationFailed { .. }) => Ok(false),
-        Err(MultiWriteError::RequestFailed { source }) if is_answer(&source) => Ok(false),
+        Ok(_) => call.check(Ok(BatchAnswer::Deleted)),
+        Err(MultiWriteError::OperationFailed { .. }) => Ok(BatchAnswer::SendAlone),
+        Err(MultiWriteError::RequestFailed { source }) if is_answer(&source) => Ok(BatchAnswer::SendAlone),
         Err(MultiWriteError::RequestFailed { source }) => call.check(Err(source)),
     }
 }

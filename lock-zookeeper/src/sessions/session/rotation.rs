@@ -26,15 +26,17 @@ pub(super) async fn follow(session: Weak<Session>, secrets: Secrets, options: Zo
     let of_creator: Vec<_> = options.acls.into_iter().filter(|acl| *acl.auth_id() == AuthId::authed()).collect();
     // Without a prefix, locks cannot be distinguished from the nodes of other programs.
     let extends = !of_creator.is_empty() && !options.prefix.is_empty();
-    let (mut login, mut admitted) = (secrets.current(), 1);
+    let mut login = secrets.current();
+    // How many of our digests the ACLs admit. They admit the first without our help.
+    let mut admitted_count = 1;
     while let Some(session) = session.upgrade() {
         session.dialer.logins.add(&login);
-        let digests = session.present_digests();
-        if extends && digests > admitted {
+        let digest_count = session.present_digests();
+        if extends && digest_count > admitted_count {
             match extend_acls(&session, &options.prefix, &of_creator).await {
                 Ok(()) => {
                     tracing::info!("the ACLs admit a new password; the earlier ones stay until they are removed");
-                    admitted = digests;
+                    admitted_count = digest_count;
                 }
                 Err(error) => tracing::debug!(?error, "not all ACLs admit the new password yet; trying again later"),
             }

@@ -49,7 +49,7 @@ async fn approve(session: &Weak<Session>, connection: &StateWatcher, options: &Z
     let mut pause = PAUSE;
     while let Some(session) = session.upgrade().filter(|session| session.dialer.servers.are_several()) {
         let Some(client) = session.usage().client.as_ref().map(Arc::clone) else { break };
-        let digests = session.present_digests();
+        let digest_count = session.present_digests();
         // A vote takes several round trips.
         let limit = options.connect_limit.saturating_add(session.dialer.request_timeout.grown().unwrap_or_default());
         match timeout(limit, Vote::repeat(&session.dialer, options, &client)).await {
@@ -59,7 +59,7 @@ async fn approve(session: &Weak<Session>, connection: &StateWatcher, options: &Z
             }
             // If the password has changed meanwhile, vote again: the servers may have disagreed only because the vote's
             // sessions had other permissions than this session.
-            Ok(Ok(Verdict::Outvoted)) if session.present_digests() == digests => {
+            Ok(Ok(Verdict::Outvoted)) if session.present_digests() == digest_count => {
                 tracing::warn!("a session is given up, because its server has left the ZooKeeper ensemble");
                 session.note_end(ClientError::SessionExpired);
                 session.usage().client = None;
