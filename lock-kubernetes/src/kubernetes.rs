@@ -44,6 +44,45 @@ const ATTEMPTS: usize = 5;
 ///
 /// A key that is a valid name, such as `my-operator`, is the name of its Lease. Any other key is hashed; see
 /// [`lease_name`](Self::lease_name).
+///
+/// # What a Lease contains
+///
+/// | field | content |
+/// | --- | --- |
+/// | `holderIdentity` | `<label>_<claim id>`, or the claim id alone; empty if the lock is free |
+/// | `leaseDurationSeconds` | the ttl, rounded up to whole seconds |
+/// | annotations `hasp/claim`, `hasp/token` | the claim id and the token; valid only if the holder ends with this id |
+/// | annotation `hasp/lease.<version>` | the claim id, the ttl, and `released` after a delayed release |
+/// | annotation `hasp/key` | the key, if the name is a hash |
+/// | label `hasp/temporary` | Hasp created the Lease, and may delete it |
+///
+/// The holder's ttl and the time of its last write are those of `hasp/lease.<version>`, so a manifest that is applied
+/// to the Lease changes neither. `<version>` is the resource version before the write. So each renewal has a new
+/// annotation name, by which waiters notice it. If an index maps each field of your audit log, audit Leases at the
+/// level `Metadata`, or keep their annotations and `managedFields` out of the mapping.
+///
+/// # Taking over from a crashed holder
+///
+/// A waiter takes over when it has seen no renewal for a whole ttl. A client that has just arrived, such as a job that
+/// tries only once, takes over if the last write is older than the ttl plus one second plus the
+/// [clock margin](KubernetesOptions::clock_margin). It is more careful in these cases:
+///
+/// - If the holder is client-go, it counts the ttl twice. If a manifest may have changed that ttl, it assumes at least
+///   an hour.
+/// - If another program has removed the Lease's `managedFields`, the lock looks held until a client waits for a whole
+///   ttl, or forces a release. Before Kubernetes 1.25, so does a lock of client-go.
+///
+/// `inspect` reports no waiters, and its remaining time may be 2 s too long. `hasp check --for` subtracts that, and the
+/// clock margin. A holder that is not a Hasp client has no remaining time.
+///
+/// # Load and fairness
+///
+/// Each waiter has its own connection, and restarts its watch every 3 s. Up to 16 renewals run at once, not counting
+/// those that have taken over a second.
+///
+/// The server does not tell who waits. So a client that takes a lock again and again leaves it free for 130 ms about
+/// every two seconds. If others take the lock then, it lets up to five of their turns pass. While nobody does, it
+/// pauses less and less often, down to once in nine seconds.
 #[derive(Clone, Debug)]
 pub struct Kubernetes(Arc<Inner>);
 
@@ -86,13 +125,26 @@ impl Kubernetes {
     };
 
     /// Connects as `kubectl` does: with the kubeconfig in `KUBECONFIG` or `~/.kube/config`, or else with the service
-    /// account of this pod. A rotated token is read again.
+    /// account of this pod. A rotated token or certificate is read again, but the kubeconfig itself is not.
+    ///
+    /// These things differ from `kubectl`:
+    ///
+    /// - `HTTPS_PROXY` also applies to a server with `http://`, and `HTTP_PROXY` to none. A pod's service account uses
+    ///   no proxy. `NO_PROXY` also exempts a server from the `proxy-url` of the kubeconfig.
+    /// - A user with a certificate also runs its plug-in. If that fails at the start, the certificate is used alone.
+    /// - A throttled call (429) is repeated only once, and only if `Retry-After` is within the request timeout. A
+    ///   further 429 counts as an outage.
+    /// - The kubeconfig, each file that it names, and the output of a plug-in may have at most 32 MiB.
+    /// - A token or password is also sent to `http://`. That and `insecure-skip-tls-verify` give a warning.
+    /// - The namespace of the context is ignored, and the token of the `auth-provider` `oidc` is not refreshed.
+    /// - TLS needs RSA from 2048 bits, P-256, P-384 or Ed25519.
     ///
     /// # Errors
     ///
     /// `InvalidInput` for an invalid namespace or kubeconfig, `Rejected` if the login is refused or the namespace does
     /// not exist, and `Unavailable` if the server cannot be reached. A missing permission shows only when a lock needs
-    /// it.
+    /// it. If the client loses a permission that it has used, as when a deploy replaces the RoleBinding, that counts as
+    /// an outage.
     ///
     /// # Cancel safety
     ///
@@ -136,6 +188,8 @@ impl Kubernetes {
     }
 
     /// Returns the name of a key's Lease, for `kubectl` or for the `resourceNames` of a Role.
+    ///
+    /// A key that is not a valid name, or that begins with `hasp.`, becomes `hasp.<readable part>.<SHA-256>`.
     ///
     /// # Examples
     ///

@@ -20,6 +20,8 @@ pub struct KubernetesOptions {
     /// third of the ttl.
     ///
     /// The default [grows](lock_core::backend::RequestLimit) while the store is slow, and the first write has 5 s more.
+    /// So with the default options, a leader stays and a new client starts while requests, handshakes or logins take up
+    /// to 5 s.
     pub request_limit: Duration,
     is_request_timeout_set: bool,
     /// The longest that it may take to open a connection, and to log in. Both continue after their request has timed
@@ -34,7 +36,7 @@ pub struct KubernetesOptions {
     /// the lock.
     ///
     /// With [`Duration::MAX`] no clock is trusted: only a waiter can then take over from a crashed holder, and Leases
-    /// that have ended are neither seen as free nor deleted.
+    /// that have ended are neither seen as free nor deleted. So the records of `once` never expire.
     pub clock_margin: Duration,
     pub(crate) kubeconfig: Option<Source>,
 }
