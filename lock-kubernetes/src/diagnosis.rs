@@ -5,9 +5,7 @@ use serde_json::{Value, json};
 
 use crate::api::Api;
 use crate::problem::Problem;
-
-/// The verbs on Leases that Hasp uses.
-const VERBS: [&str; 6] = ["get", "create", "update", "delete", "list", "watch"];
+use crate::role::{VERBS, role};
 
 /// What an API server reports about itself and about a client's permissions. [`Kubernetes::diagnose`] returns it.
 ///
@@ -49,11 +47,4 @@ impl Diagnosis {
             role: role(&api.namespace),
         })
     }
-}
-
-/// The Role for all locks of a namespace. It is JSON, so that it fits into one line of a log.
-pub(crate) fn role(namespace: &str) -> String {
-    let metadata = format!(r#""metadata": {{"name": "hasp", "namespace": "{namespace}"}}"#);
-    let rule = format!(r#"{{"apiGroups": ["coordination.k8s.io"], "resources": ["leases"], "verbs": {VERBS:?}}}"#);
-    format!(r#"{{"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "Role", {metadata}, "rules": [{rule}]}}"#)
 }

@@ -14,6 +14,7 @@ mod observation;
 mod options;
 mod problem;
 mod record;
+mod role;
 mod watch;
 
 pub use diagnosis::Diagnosis;

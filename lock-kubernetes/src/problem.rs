@@ -14,7 +14,7 @@ use kube::client::AuthError;
 use lock_core::{Effect, Error, ErrorKind, LockKey};
 use tower::BoxError;
 
-use crate::diagnosis::role;
+use crate::role::role;
 
 pub(crate) const NAME: &str = "kubernetes";
 
