@@ -16,7 +16,7 @@ use tokio::time::sleep;
 
 use crate::allowed::AllowedRequests;
 use crate::answer::Answer;
-use crate::client::{Client, Events};
+use crate::client::{Client, Events, WatchStart};
 use crate::options::KubernetesOptions;
 use crate::problem::{Problem, status_in};
 use crate::record::{MANAGER, Record};
@@ -75,13 +75,13 @@ impl Api {
     /// Repeats a call once if the server throttles it, and asks for a pause within the request timeout. A throttled
     /// request is not applied, and each new request has its own `sent_at`.
     ///
-    /// This is not for renewals and releases. The driver repeats those sooner, and a pause could outlast their lease.
+    /// This is not for renewals and releases. `Locks` repeats those sooner, and a pause could outlast their lease.
     pub(crate) async fn repeat_if_throttled<T, F>(&self, call: impl Fn() -> F + Send) -> Result<T, Problem>
     where
         F: Future<Output = Result<T, Problem>> + Send,
     {
         let pause = match call().await {
-            Err(Problem { retry_after: Some(pause), .. }) if pause <= self.client.request_limit => pause,
+            Err(Problem { retry_after: Some(pause), .. }) if pause <= self.client.usual_timeout => pause,
             outcome => return outcome,
         };
         sleep(pause).await;
@@ -198,7 +198,10 @@ impl Api {
         let (leases, seconds) = (self.leases(), length.as_secs());
         let selection = format!("fieldSelector=metadata.name%3D{name}&resourceVersion={version}");
         let path = format!("{leases}?watch=true&allowWatchBookmarks=true&timeoutSeconds={seconds}&{selection}");
-        self.client.watch(&path).await?.map_err(|answer| self.refusal(&answer))
+        match self.client.watch(&path).await? {
+            WatchStart::Started(events) => Ok(events),
+            WatchStart::Refused(answer) => Err(self.refusal(&answer)),
+        }
     }
 
     /// Sends a request, and reads its reply. Fails if the server refuses what it has allowed before.

@@ -2,16 +2,23 @@
 //!
 //! A request needs a [login](logins), a [connection](pool) and a reply. It waits for each of them only briefly. If it
 //! times out, they continue in the background, so that a later request can use the result.
+//!
+//! | a request waits for | for this long |
+//! | --- | --- |
+//! | its login | the [current timeout](Client::current_timeout), plus the time that the last login took |
+//! | its connection | the current timeout, plus the time that the last handshake took |
+//! | the reply to a read | the current timeout |
+//! | the reply to a write | the usual timeout plus the [`WriteAllowance`], or the current timeout if that is longer |
 
 mod dialer;
 mod login;
 mod logins;
 mod plug_in;
 mod pool;
+mod write_allowance;
 
 use std::collections::VecDeque;
 use std::fmt;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
@@ -26,6 +33,7 @@ use tokio::sync::watch;
 use self::login::Login;
 use self::logins::LoginCache;
 use self::pool::{Connection, Pool};
+use self::write_allowance::WriteAllowance;
 use crate::answer::Answer;
 use crate::kubeconfig::Origin;
 use crate::options::KubernetesOptions;
@@ -33,11 +41,6 @@ use crate::problem::Problem;
 
 /// How many late replies to writes are kept.
 const LATE_WRITES: usize = 16;
-
-/// How long a write is assumed to take until one has been measured.
-const FIRST_WRITE_SECS: u64 = 5;
-/// The most extra time that a write gets.
-const SLOWEST_WRITE_SECS: u64 = 8;
 
 /// These warnings appear once in a process, because a program may try to connect again and again.
 static UNCHECKED_WARNING: Once = Once::new();
@@ -50,21 +53,27 @@ pub(crate) struct Client {
     pub(crate) origin: Arc<Origin>,
     logins: LoginCache,
     pool: Arc<Pool>,
-    pub(crate) request_limit: Duration,
-    /// Lengthens the request timeout while the server is slow.
+    /// The request timeout of the options.
+    pub(crate) usual_timeout: Duration,
+    /// False if the user has set the request timeout.
+    may_grow: bool,
+    /// Lengthens the timeout of all requests after a late reply.
     growth: RequestLimit,
-    /// How many seconds the last write took, or `None` if the user has set the request timeout. The next write gets
-    /// this much extra time even if reads are quick, because a webhook or a slow disk delays only writes.
-    last_write: Option<Arc<AtomicU64>>,
+    /// Lengthens the timeout of writes, even if no reply was late.
+    write_allowance: WriteAllowance,
     /// The last replies that have arrived after their writes had timed out, newest first.
     pub(crate) late_writes: watch::Sender<VecDeque<Answer>>,
 }
 
+/// What the server sends if it accepts a request.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Expected {
     Answer,
-    /// The first answer, which may take this long.
-    First(Duration),
+    /// The answer to the client's first request, which has a timeout of its own.
+    FirstAnswer {
+        max_wait: Duration,
+    },
+    /// The stream of a watch.
     Events,
 }
 
@@ -75,9 +84,16 @@ struct Reply {
     connection: Connection,
 }
 
+/// The server's reply to the request for a watch.
+pub(crate) enum WatchStart {
+    Started(Events),
+    Refused(Answer),
+}
+
 /// The body of a watch.
 pub(crate) struct Events {
     body: Incoming,
+    /// It goes back into the pool when the body has ended.
     connection: Option<Connection>,
     pool: Arc<Pool>,
 }
@@ -108,91 +124,89 @@ impl Client {
         }
         let pool = Pool::new(format!("{server}{}", proxy.unwrap_or_default()), options.handshake_timeout());
         pool.open_first(&logins.last().dialer, options.request_limit).await?;
-        let (request_limit, may_grow) = (options.request_limit, options.has_default_request_timeout());
-        let growth = RequestLimit::new(request_limit, may_grow);
-        let last_write = may_grow.then(|| Arc::new(AtomicU64::new(FIRST_WRITE_SECS)));
+        let (usual_timeout, may_grow) = (options.request_limit, options.has_default_request_timeout());
         Ok(Self {
             server,
             origin,
             logins,
             pool,
-            request_limit,
-            growth,
-            last_write,
+            usual_timeout,
+            may_grow,
+            growth: RequestLimit::new(usual_timeout, may_grow),
+            write_allowance: WriteAllowance::new(may_grow),
             late_writes: watch::Sender::default(),
         })
     }
 
-    /// The longest that the reply to a read may take now.
-    pub(crate) fn read_timeout(&self) -> Duration {
-        self.growth.grown().unwrap_or(self.request_limit)
+    /// The usual timeout, or the grown one while the server is slow.
+    pub(crate) fn current_timeout(&self) -> Duration {
+        self.growth.grown().unwrap_or(self.usual_timeout)
     }
 
-    fn write_timeout(&self) -> Duration {
-        let last = self.last_write.as_ref().map_or(0, |seconds| seconds.load(Ordering::Relaxed));
-        self.request_limit.saturating_add(Duration::from_secs(last.min(SLOWEST_WRITE_SECS)))
-    }
-
-    /// The longest that the next request may take, if it needs a new connection. This omits the extra time of a write.
+    /// Estimates the longest that a whole request may take, for those who wait for it. That includes a new connection,
+    /// and a login if one is due. It omits the allowance of a write.
     pub(crate) fn longest_request(&self) -> Duration {
-        let login = Some(self.logins.last()).filter(|login| login.due_at <= Moment::now()).map(|login| login.took);
-        self.read_timeout().saturating_add(self.pool.last_handshake() + login.unwrap_or_default())
+        let login = self.logins.last();
+        let login_time = if login.due_at <= Moment::now() { login.took } else { Duration::ZERO };
+        self.current_timeout().saturating_add(self.pool.last_handshake() + login_time)
     }
 
-    /// [`Self::longest_request`], if it exceeds the default timeout. The driver and `hasp` then wait longer, too.
-    pub(crate) fn grown_timeout(&self) -> Option<Duration> {
-        self.last_write.as_ref().map(|_| self.longest_request()).filter(|longest| *longest > self.request_limit)
+    /// The answer to `Backend::grown_request_limit`, which makes `Locks` and `hasp` wait longer for a slow server.
+    pub(crate) fn grown_request_limit(&self) -> Option<Duration> {
+        self.may_grow.then(|| self.longest_request()).filter(|longest| *longest > self.usual_timeout)
     }
 
     /// Sends a request, and reads its reply.
     pub(crate) async fn send(&self, method: Method, path: &str, body: &str) -> Result<Answer, Problem> {
-        Ok(self.send_with_login(self.request(method, path, body)?, Expected::Answer).await?.0)
+        let reply = self.send_with_login(self.request(method, path, body)?, Expected::Answer).await?;
+        Ok(self.finish(reply))
     }
 
     /// Sends a dry run, which may take `max_wait`, and so finds out how slow the server is.
     pub(crate) async fn send_first(&self, path: &str, body: &str, max_wait: Duration) -> Result<Answer, Problem> {
-        let (answer, _) =
-            self.send_with_login(self.request(Method::PUT, path, body)?, Expected::First(max_wait)).await?;
+        let request = self.request(Method::PUT, path, body)?;
+        let answer = self.finish(self.send_with_login(request, Expected::FirstAnswer { max_wait }).await?);
         self.growth.note_login(answer.took);
-        // A dry run can be quicker than a real write, but not slower.
-        if let Some(seconds) = &self.last_write {
-            seconds.fetch_max(answer.took.as_secs(), Ordering::Relaxed);
-        }
+        self.write_allowance.note_dry_run(&answer);
         Ok(answer)
     }
 
-    /// Starts a watch. Returns the answer if the server refuses it.
-    pub(crate) async fn watch(&self, path: &str) -> Result<Result<Events, Answer>, Problem> {
-        let (answer, events) = self.send_with_login(self.request(Method::GET, path, "")?, Expected::Events).await?;
-        Ok(events.ok_or(answer))
+    /// Starts a watch.
+    pub(crate) async fn watch(&self, path: &str) -> Result<WatchStart, Problem> {
+        Ok(match self.send_with_login(self.request(Method::GET, path, "")?, Expected::Events).await? {
+            Reply { events: Some(body), connection, .. } => {
+                WatchStart::Started(Events { body, connection: Some(connection), pool: Arc::clone(&self.pool) })
+            }
+            refusal => WatchStart::Refused(self.finish(refusal)),
+        })
+    }
+
+    /// Returns the connection of a whole reply to the pool.
+    fn finish(&self, reply: Reply) -> Answer {
+        self.pool.put(reply.connection);
+        reply.answer
     }
 
     /// If the server refuses the login, this logs in again and repeats the request. The token may have been rotated.
-    async fn send_with_login(
-        &self,
-        request: Request<String>,
-        expected: Expected,
-    ) -> Result<(Answer, Option<Events>), Problem> {
-        let login = self.logins.current(self.read_timeout()).await;
-        let mut reply = self.exchange(&login, &request, expected).await?;
-        if reply.answer.code == StatusCode::UNAUTHORIZED {
-            // Close the connection, so that the next one may reach another server if this one cannot check tokens.
-            drop(reply);
-            let login = self.logins.replace(&login, self.read_timeout()).await?;
-            reply = self.exchange(&login, &request, expected).await?;
+    async fn send_with_login(&self, request: Request<String>, expected: Expected) -> Result<Reply, Problem> {
+        let login = self.logins.current(self.current_timeout()).await;
+        let reply = self.exchange(&login, &request, expected).await?;
+        if reply.answer.code != StatusCode::UNAUTHORIZED {
+            return Ok(reply);
         }
-        let Reply { answer, events, connection } = reply;
-        let Some(body) = events else {
-            self.pool.put(connection);
-            return Ok((answer, None));
-        };
-        Ok((answer, Some(Events { body, connection: Some(connection), pool: Arc::clone(&self.pool) })))
+        // Close the connection, so that the next one may reach another server if this one cannot check tokens.
+        drop(reply);
+        let login = self.logins.replace(&login, self.current_timeout()).await?;
+        self.exchange(&login, &request, expected).await
     }
 
     /// Sends a request at most once.
     async fn exchange(&self, login: &Login, request: &Request<String>, expected: Expected) -> Result<Reply, Problem> {
         let began = Moment::now();
-        let base_timeout = if let Expected::First(max_wait) = expected { max_wait } else { self.read_timeout() };
+        let base_timeout = match expected {
+            Expected::FirstAnswer { max_wait } => max_wait,
+            Expected::Answer | Expected::Events => self.current_timeout(),
+        };
         // Boxed, because the future of every call would otherwise contain several futures of this size.
         let outcome = Box::pin(async {
             let max_wait = base_timeout.saturating_add(login.took);
@@ -225,38 +239,41 @@ impl Client {
         expected: Expected,
     ) -> Result<Option<Reply>, Problem> {
         let (effect, is_put) = (effect_of(&request), request.method() == Method::PUT);
-        let max_wait = match expected {
-            Expected::First(max_wait) => max_wait,
-            _ if effect == Effect::None => self.request_limit,
-            _ => self.write_timeout(),
+        // `growth` extends this wait to the current timeout.
+        let min_wait = match expected {
+            Expected::FirstAnswer { max_wait } => max_wait,
+            _ if request.method() == Method::GET => self.usual_timeout,
+            _ => self.usual_timeout.saturating_add(self.write_allowance.time()),
         };
-        let last_write = self.last_write.clone().filter(|_| is_put && expected == Expected::Answer);
-        // Measure only successful writes, because a refused write may not have reached the webhooks or the disk. A
-        // timeout resets the extra time, because a silent server may be dead and not slow.
-        let note_write = move |answer: Option<&Answer>| {
-            if let Some(seconds) = last_write.as_ref().filter(|_| answer.is_none_or(|answer| answer.code.is_success()))
-            {
-                seconds.store(answer.map_or(0, |answer| answer.took.as_secs()), Ordering::Relaxed);
-            }
-        };
+        let is_measured_write = is_put && expected == Expected::Answer;
         let mut reply = Box::pin(Reply::to(request, connection, expected));
-        let waited = match self.growth.timeout(max_wait, &mut reply).await {
-            Ok(Ok(Some(reply))) if expected == Expected::Answer => {
-                self.growth.note_delay(reply.answer.took);
-                note_write(Some(&reply.answer));
-                return Ok(Some(reply));
+        let waited = match self.growth.timeout(min_wait, &mut reply).await {
+            Ok(in_time) => {
+                let reply = in_time.map_err(|error| Problem::of_connection(error, &self.server).with_effect(effect))?;
+                if let (Some(Reply { answer, .. }), Expected::Answer) = (&reply, expected) {
+                    self.growth.note_delay(answer.took);
+                    if is_measured_write {
+                        self.write_allowance.note_write(answer);
+                    }
+                }
+                return Ok(reply);
             }
-            Ok(reply) => return reply.map_err(|error| Problem::of_connection(error, &self.server).with_effect(effect)),
             Err(waited) => waited,
         };
-        note_write(None);
+        if is_measured_write {
+            self.write_allowance.note_timeout();
+        }
         let (pool, late_writes) = (Arc::downgrade(&self.pool), self.late_writes.clone());
-        self.growth.await_late_reply(waited, async move {
+        let write_allowance = self.write_allowance.clone();
+        let is_answered = async move {
             let Ok(Some(Reply { answer, events, connection })) = reply.await else { return false };
+            // The connection of a watch is still busy with its events.
             if let (Some(pool), None) = (pool.upgrade(), events) {
                 pool.put_late(connection);
             }
-            note_write(Some(&answer));
+            if is_measured_write {
+                write_allowance.note_write(&answer);
+            }
             if is_put {
                 late_writes.send_modify(|answers| {
                     answers.push_front(answer);
@@ -264,7 +281,8 @@ impl Client {
                 });
             }
             true
-        });
+        };
+        self.growth.await_late_reply(waited, is_answered);
         Err(Problem::no_answer(&self.server, waited).with_effect(effect))
     }
 
@@ -283,6 +301,7 @@ impl fmt::Debug for Client {
 }
 
 impl Reply {
+    /// Sends the request, and waits without a timeout. Returns `None` as [`Client::send_on`] does.
     async fn to(
         request: Request<String>,
         mut connection: Connection,
@@ -291,8 +310,11 @@ impl Reply {
         let (effect, sent_at) = (effect_of(&request), Moment::now());
         let (head, body) = match connection.sender.try_send_request(request).await.map(Response::into_parts) {
             Ok(response) => response,
-            Err(error) if error.message().is_some() && connection.idle_since.is_some() => return Ok(None),
-            Err(error) => return Err(error.into_error()),
+            Err(error) => {
+                // hyper returns the request only if it has sent nothing of it.
+                let (is_unsent, was_idle) = (error.message().is_some(), connection.idle_since.is_some());
+                return if is_unsent && was_idle { Ok(None) } else { Err(error.into_error()) };
+            }
         };
         let (body, events) = if expected == Expected::Events && head.status.is_success() {
             (Bytes::new(), Some(body))

@@ -365,11 +365,11 @@ impl Backend for Kubernetes {
     }
 
     fn guarantees(&self) -> Guarantees {
-        Guarantees { request_limit: self.0.api.client.request_limit, ..Self::GUARANTEES }
+        Guarantees { request_limit: self.0.api.client.usual_timeout, ..Self::GUARANTEES }
     }
 
     fn grown_request_limit(&self) -> Option<Duration> {
-        self.0.api.client.grown_timeout()
+        self.0.api.client.grown_request_limit()
     }
 
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
@@ -462,7 +462,7 @@ impl Backend for Kubernetes {
     }
 
     async fn close(&self) -> Result<()> {
-        self.0.cleanup.finish(self.0.api.client.request_limit).await;
+        self.0.cleanup.finish(self.0.api.client.usual_timeout).await;
         Ok(())
     }
 }

@@ -75,8 +75,8 @@ impl Watch {
         };
         let sent_at = Moment::now();
         let events = api.watch(name, &version, PROOF_INTERVAL).await?;
-        self.signal.prove(sent_at, api.client.read_timeout());
-        let max_wait = PROOF_INTERVAL.saturating_add(api.client.read_timeout());
+        self.signal.prove(sent_at, api.client.current_timeout());
+        let max_wait = PROOF_INTERVAL.saturating_add(api.client.current_timeout());
         let read = timeout(max_wait, self.read(api, events, version)).await;
         read.map_err(|_| Problem::no_answer(api.server(), max_wait))?
     }
