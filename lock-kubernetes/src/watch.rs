@@ -29,13 +29,21 @@ pub(crate) struct Watch {
     observation: Mutex<Option<Observation>>,
 }
 
+/// How the server has ended one watch.
+enum WatchEnd {
+    /// Its time is over. The next watch begins at this version.
+    Complete { version: String },
+    /// The server has sent an error in place of an event.
+    Aborted,
+}
+
 impl Watch {
     pub(crate) fn observe(&self, record: Record) -> Observation {
         observe(&mut self.observation(), record).clone()
     }
 
     /// Watches the Lease, from the last version seen. While the watch fails, the waiter polls.
-    pub(crate) async fn follow(&self, api: &Api, name: &str, refused: &Once) -> Infallible {
+    pub(crate) async fn follow(&self, api: &Api, name: &str, warning: &Once) -> Infallible {
         /// The pause after the server has said that a permission is missing.
         const AFTER_REFUSAL: Duration = Duration::from_secs(60);
 
@@ -43,13 +51,13 @@ impl Watch {
         loop {
             let (earliest_next, is_resumed) = (Moment::now().saturating_add(FLOOR), version.is_some());
             match self.round(api, name, version.take()).await {
-                Ok(Some(last)) => version = Some(last),
+                Ok(WatchEnd::Complete { version: last }) => version = Some(last),
                 // The server no longer has the changes since that version (410). The list shows what was missed.
-                Ok(None) if is_resumed => continue,
+                Ok(WatchEnd::Aborted) if is_resumed => continue,
                 // A server that is starting also refuses a watch. So trust a refusal only after a list, which checks
                 // for that case.
                 Err(problem) if problem.is_forbidden && !is_resumed => {
-                    refused.call_once(|| {
+                    warning.call_once(|| {
                         tracing::warn!(
                             name: NO_DANGER,
                             "the permission `watch` or `list` is missing, so waiters poll; grant both for Leases"
@@ -57,19 +65,22 @@ impl Watch {
                     });
                     sleep(AFTER_REFUSAL).await;
                 }
-                Ok(None) | Err(_) => self.signal.doubt(),
+                Ok(WatchEnd::Aborted) | Err(_) => self.signal.doubt(),
             }
             sleep(earliest_next.remaining()).await;
         }
     }
 
-    /// One watch. Returns the version at which the next one begins, or `None` if the server has ended it with an error.
-    async fn round(&self, api: &Api, name: &str, version: Option<String>) -> Result<Option<String>, Problem> {
+    /// One watch. Without a version to resume from, it begins with a list.
+    async fn round(&self, api: &Api, name: &str, version: Option<String>) -> Result<WatchEnd, Problem> {
         let version = match version {
             Some(version) => version,
             None => {
                 let mut page = api.list(&ListParams::default().fields(&format!("metadata.name={name}")), None).await?;
-                self.changed(page.records.pop());
+                match page.records.pop() {
+                    Some(record) => self.note_record(record),
+                    None => self.signal.wake(),
+                }
                 page.version
             }
         };
@@ -81,39 +92,50 @@ impl Watch {
         read.map_err(|_| Problem::no_answer(api.server(), max_wait))?
     }
 
-    async fn read(&self, api: &Api, mut events: Events, mut version: String) -> Result<Option<String>, Problem> {
+    async fn read(&self, api: &Api, mut events: Events, mut version: String) -> Result<WatchEnd, Problem> {
         let mut unread = Vec::new();
         while let Some(piece) = events.next().await? {
             unread.extend_from_slice(&piece);
             while let Some(end) = unread.iter().position(|byte| *byte == b'\n') {
                 let event = serde_json::from_slice(unread.drain(..=end).as_slice());
                 version = match event.map_err(|_| Problem::unexpected(api.server(), "sent an unknown event"))? {
-                    WatchEvent::Added(lease) | WatchEvent::Modified(lease) => self.event(lease, true),
-                    WatchEvent::Deleted(lease) => self.event(lease, false),
+                    WatchEvent::Added(lease) | WatchEvent::Modified(lease) => self.note_write(lease),
+                    WatchEvent::Deleted(lease) => self.note_deletion(lease),
                     WatchEvent::Bookmark { resource_version, .. } => resource_version,
-                    WatchEvent::ErrorStatus(_) | WatchEvent::ErrorOther(_) => return Ok(None),
+                    WatchEvent::ErrorStatus(_) | WatchEvent::ErrorOther(_) => return Ok(WatchEnd::Aborted),
                 };
             }
         }
-        Ok(Some(version))
+        Ok(WatchEnd::Complete { version })
     }
 
-    fn event(&self, lease: Lease, exists: bool) -> String {
+    /// Returns the version of the event.
+    fn note_write(&self, lease: Lease) -> String {
+        // An event does not tell the server's time.
         let record = Record::new(lease, None);
         let version = record.version().to_owned();
-        if !exists || record.holder().is_none() {
+        if record.holder().is_none() {
             self.signal.wake_after_release();
         }
-        self.changed(exists.then_some(record));
+        self.note_record(record);
         version
     }
 
+    /// Returns the version of the event.
+    fn note_deletion(&self, lease: Lease) -> String {
+        self.signal.wake_after_release();
+        lease.metadata.resource_version.unwrap_or_default()
+    }
+
     /// Wakes the waiter if the lock is free, or may expire before the waiter's timer. A renewal does not wake it.
-    fn changed(&self, record: Option<Record>) {
+    fn note_record(&self, record: Record) {
         let mut observation = self.observation();
-        let before = observation.as_ref().map(|seen| seen.record.ttl());
-        let now = record.map(|record| &observe(&mut observation, record).record);
-        if now.is_none_or(|now| now.holder().is_none() || before.is_none_or(|before| now.ttl() < before)) {
+        let earlier_ttl = observation.as_ref().map(|seen| seen.record.ttl());
+        let record = &observe(&mut observation, record).record;
+        let is_free = record.holder().is_none();
+        let is_first_seen = earlier_ttl.is_none();
+        let has_shorter_ttl = earlier_ttl.is_some_and(|earlier_ttl| record.ttl() < earlier_ttl);
+        if is_free || is_first_seen || has_shorter_ttl {
             self.signal.wake();
         }
     }
