@@ -15,8 +15,9 @@ pub(crate) struct AllowedRequests(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    /// Hashes of methods and paths. The second set is the older one, and is forgotten when the first is full.
-    requests: [HashSet<u64>; 2],
+    /// Hashes of methods and paths. When this set is full, it replaces `older`.
+    recent: HashSet<u64>,
+    older: HashSet<u64>,
     last_read: Option<String>,
     next_warning: Option<Moment>,
 }
@@ -26,14 +27,15 @@ impl AllowedRequests {
 
     pub(crate) fn note(&self, method: &Method, path: &str) {
         let mut state = self.state();
-        if state.requests[0].len() >= Self::REMEMBERED {
-            state.requests[1] = std::mem::take(&mut state.requests[0]);
+        if state.recent.len() >= Self::REMEMBERED {
+            state.older = std::mem::take(&mut state.recent);
         }
-        state.requests[0].insert(hash(method, path));
+        state.recent.insert(hash(method, path));
     }
 
     pub(crate) fn contains(&self, method: &Method, path: &str) -> bool {
-        self.state().requests.iter().any(|requests| requests.contains(&hash(method, path)))
+        let (state, request) = (self.state(), hash(method, path));
+        state.recent.contains(&request) || state.older.contains(&request)
     }
 
     /// Notes that a Lease could be read.

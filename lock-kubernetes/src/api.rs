@@ -19,10 +19,13 @@ use crate::answer::Answer;
 use crate::client::{Client, Events, WatchStart};
 use crate::options::KubernetesOptions;
 use crate::problem::{Problem, status_in};
-use crate::record::{MANAGER, Record};
+use crate::record::{MANAGER, Record, UNUSED_VERSION};
 
 /// The first version of Kubernetes that records the time of every write.
-const RECORDS_EACH_WRITE: (u32, u32) = (1, 25);
+const RECORDS_EACH_WRITE: ServerVersion = ServerVersion { major: 1, minor: 25 };
+
+/// How many Leases a page of a list has at most.
+const PAGE_SIZE: u32 = 500;
 
 /// The Lease API of one namespace.
 #[derive(Debug)]
@@ -32,8 +35,14 @@ pub(crate) struct Api {
     may_delete: AtomicBool,
     allowed: AllowedRequests,
     /// The server's version, which is asked only when it matters.
-    version: OnceLock<(u32, u32)>,
+    version: OnceLock<ServerVersion>,
     version_warning: Once,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct ServerVersion {
+    major: u32,
+    minor: u32,
 }
 
 /// A write that the server has applied.
@@ -42,8 +51,10 @@ pub(crate) struct Written {
     pub(crate) sent_at: Moment,
 }
 
+/// A part of a list of Leases.
 pub(crate) struct Page {
     pub(crate) records: Vec<Record>,
+    /// The resource version from which a watch can follow the list.
     pub(crate) version: String,
     /// The token with which the list continues, unless this is the last page.
     pub(crate) next: Option<String>,
@@ -91,7 +102,7 @@ impl Api {
     /// Checks the address, the login and the namespace, by a dry run of a write. A read would not tell a missing
     /// namespace from a free lock.
     async fn check(&self, max_wait: Duration) -> Result<(), Problem> {
-        let lease = json!({ "metadata": { "name": "hasp.test", "resourceVersion": "1" } }).to_string();
+        let lease = json!({ "metadata": { "name": "hasp.test", "resourceVersion": UNUSED_VERSION } }).to_string();
         let path = format!("{}/hasp.test?dryRun=All", self.leases());
         let mut answer = self.client.send_first(&path, &lease, max_wait).await?;
         if self.needs_second_try(&answer).await? {
@@ -100,10 +111,14 @@ impl Api {
         let Err(problem) = self.read::<Lease>(&answer) else { return Ok(()) };
         // A refusal of this test Lease is not an error. The client may have permissions only for some names or only for
         // reading, and a policy or a quota may forbid the Lease.
-        let is_about_lease = matches!(answer.code.as_u16(), 400 | 403 | 409 | 422) && status_in(&answer.body).is_some();
+        let is_refusal = matches!(
+            answer.code,
+            StatusCode::BAD_REQUEST | StatusCode::FORBIDDEN | StatusCode::CONFLICT | StatusCode::UNPROCESSABLE_ENTITY
+        );
+        let is_about_lease = is_refusal && status_in(&answer.body).is_some();
         let is_anonymous = String::from_utf8_lossy(&answer.body).contains("system:anonymous");
-        let is_full = problem.kind == ErrorKind::Rejected && answer.code.is_server_error();
-        if is_about_lease && !is_anonymous || is_full { Ok(()) } else { Err(problem) }
+        let is_etcd_full = problem.kind == ErrorKind::Rejected && answer.code.is_server_error();
+        if is_about_lease && !is_anonymous || is_etcd_full { Ok(()) } else { Err(problem) }
     }
 
     async fn answers_reads(&self) -> bool {
@@ -176,9 +191,9 @@ impl Api {
         Ok(self.put(&record.cleared()).await?.is_some())
     }
 
-    /// Reads the page of a list that begins at `next`.
+    /// Reads the first page of a list, or the one that [`Page::next`] has named.
     pub(crate) async fn list(&self, selection: &ListParams, next: Option<String>) -> Result<Page, Problem> {
-        let selection = ListParams { continue_token: next, limit: Some(500), ..selection.clone() };
+        let selection = ListParams { continue_token: next, limit: Some(PAGE_SIZE), ..selection.clone() };
         let request = kube::core::Request::new(self.leases()).list(&selection).expect("the selection is valid");
         let answer = self.send(Method::GET, &request.uri().to_string(), "").await?;
         let List { items, metadata } = self.read::<List<Lease>>(&answer)?;
@@ -253,8 +268,13 @@ impl Api {
             return Ok(record);
         }
         let (version, looks_renewed) = (self.version().await?, record.looks_renewed());
-        // During an upgrade, the holder's API server may be one version behind.
-        if version > Some(RECORDS_EACH_WRITE) || version == Some(RECORDS_EACH_WRITE) && !looks_renewed {
+        let is_reliable = match version {
+            // During an upgrade, the holder's API server may be one version behind.
+            Some(RECORDS_EACH_WRITE) => !looks_renewed,
+            Some(version) => version > RECORDS_EACH_WRITE,
+            None => false,
+        };
+        if is_reliable {
             return Ok(record);
         }
         if !looks_renewed {
@@ -268,8 +288,8 @@ impl Api {
         Ok(record.without_server_time())
     }
 
-    /// The server's major and minor version, or `None` if it does not report them.
-    async fn version(&self) -> Result<Option<(u32, u32)>, Problem> {
+    /// The server's version, or `None` if it does not report one.
+    async fn version(&self) -> Result<Option<ServerVersion>, Problem> {
         if let Some(version) = self.version.get() {
             return Ok(Some(*version));
         }
@@ -279,7 +299,8 @@ impl Api {
         };
         let mut numbers = reported["gitVersion"].as_str().unwrap_or_default().trim_start_matches('v').split('.');
         let mut number = || numbers.next()?.parse().ok();
-        Ok(number().zip(number()).map(|version| *self.version.get_or_init(|| version)))
+        let (Some(major), Some(minor)) = (number(), number()) else { return Ok(None) };
+        Ok(Some(*self.version.get_or_init(|| ServerVersion { major, minor })))
     }
 
     /// The content of a successful answer.

@@ -18,38 +18,48 @@ const RETENTION: Duration = Duration::from_secs(60);
 /// The pause grows by this for each Lease, so that a client never reads more than ten in a second on average.
 const PAUSE_PER_LEASE: Duration = Duration::from_millis(100);
 
-/// When the next pass is due; never, if the client lacks the permissions. A running pass holds the mutex.
+/// Schedules the *passes*. Each lists the temporary Leases, and deletes those that have ended.
 #[derive(Debug)]
-pub(crate) struct Cleanup(Arc<Mutex<Option<Moment>>>);
+pub(crate) struct Cleanup {
+    /// A running pass holds the mutex.
+    next_pass: Arc<Mutex<NextPass>>,
+}
+
+#[derive(Debug)]
+enum NextPass {
+    At(Moment),
+    /// The client lacks the permissions.
+    Never,
+}
 
 impl Cleanup {
     pub(crate) fn new() -> Self {
-        Self(Arc::new(Mutex::new(Some(Moment::now()))))
+        Self { next_pass: Arc::new(Mutex::new(NextPass::At(Moment::now()))) }
     }
 
     /// Starts a pass in the background, if one is due. Only clients that create Leases call this.
     pub(crate) fn start(&self, api: &Arc<Api>, clock_margin: Duration) {
-        let Ok(mut due) = Arc::clone(&self.0).try_lock_owned() else { return };
-        if !due.is_some_and(|due| due.remaining().is_zero()) {
+        let Ok(mut next_pass) = Arc::clone(&self.next_pass).try_lock_owned() else { return };
+        if !matches!(*next_pass, NextPass::At(due) if due.remaining().is_zero()) {
             return;
         }
         let api = Arc::clone(api);
         tokio::spawn(async move {
-            let pause = match pass(&api, clock_margin).await {
-                Ok(kept) => Some(RETENTION.max(PAUSE_PER_LEASE.saturating_mul(kept))),
+            let after = |pause| NextPass::At(Moment::now().saturating_add(pause));
+            *next_pass = match pass(&api, clock_margin).await {
+                Ok(kept) => after(RETENTION.max(PAUSE_PER_LEASE.saturating_mul(kept))),
                 Err(problem) => {
                     tracing::debug!(kind = %problem.kind, "Leases that have ended could not be deleted");
-                    (!problem.is_forbidden).then_some(RETENTION)
+                    if problem.is_forbidden { NextPass::Never } else { after(RETENTION) }
                 }
             };
-            *due = pause.map(|pause| Moment::now().saturating_add(pause));
         });
     }
 
     /// Gives a running pass some time to end, so that short-lived programs clean up too.
     pub(crate) async fn finish(&self, max_wait: Duration) {
         // If the pass does not finish, the next client deletes the rest.
-        drop(timeout(max_wait, self.0.lock()).await);
+        drop(timeout(max_wait, self.next_pass.lock()).await);
     }
 }
 

@@ -245,7 +245,8 @@ impl Kubernetes {
                     },
                 };
                 if let Some(written) = api.put(&lease).await? {
-                    if lease.metadata.uid.is_none() {
+                    let is_new_lease = lease.metadata.uid.is_none();
+                    if is_new_lease {
                         cleanup.start(api, *clock_margin);
                     }
                     return grant(claim, written, ttl).map(Attempt::Granted);
@@ -257,11 +258,11 @@ impl Kubernetes {
         .await
     }
 
-    async fn renew_one(&self, &Renew { grant, ttl, last, deadline, .. }: &Renew<'_>) -> Result<Renewal> {
+    async fn renew_one(&self, &Renew { grant, ttl, last: is_last, deadline, .. }: &Renew<'_>) -> Result<Renewal> {
         let ttl = round_ttl(ttl, "renew", &grant.claim.key)?;
         let error = |problem: Problem| problem.into_error("renew", Some(&grant.claim.key));
         let held = Held::of(grant).map_err(error)?;
-        let (seen, terms) = (held.seen().clone(), Terms { ttl, is_released: last });
+        let (seen, terms) = (held.seen().clone(), Terms { ttl, is_released: is_last });
         // After a timeout, a new write needs a new connection, a conflict and a read first. So accept the late reply to
         // the earlier write if it arrives sooner. That write gives an earlier deadline, which is enough only if further
         // renewals follow.
@@ -271,7 +272,7 @@ impl Kubernetes {
         let longest_request = || self.0.api.client.longest_request();
         let written = tokio::select! {
             biased;
-            late = late, if grant.claim.lease.is_renewed() && !last => Some(late),
+            late = late, if grant.claim.lease.is_renewed() && !is_last => Some(late),
             written = self.0.renewals.run_renewal(longest_request, deadline, write) => written.map_err(error)?,
         };
         let lost = || Problem::new(ErrorKind::Lost, "the Lease has ended, was deleted, or has another holder");
@@ -318,7 +319,9 @@ impl Kubernetes {
     /// renewal whose reply was lost, or another program may have added a label.
     async fn read_again(&self, seen: &mut Observation) -> Result<bool, Problem> {
         let record = self.0.api.get(seen.record.name()).await?.filter(|record| record.has_grant_of(&seen.record));
-        Ok(record.map(|record| seen.update(record)).is_some())
+        let Some(record) = record else { return Ok(false) };
+        seen.update(record);
+        Ok(true)
     }
 
     /// Ends the present grant, if it is the wanted one.
@@ -380,17 +383,19 @@ impl Backend for Kubernetes {
     }
 
     async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
-        let (watch, is_busy) = (Watch::default(), Notify::new());
+        // The watch starts after the first attempt, so that a free lock needs none. A client that steps back listens
+        // first.
+        let (watch, start_watch) = (Watch::default(), Notify::new());
         if stop.steps_back_for().is_some() {
-            is_busy.notify_one();
+            start_watch.notify_one();
         }
         let attempt = async || {
             let attempt = self.attempt(claim, &watch).await;
-            is_busy.notify_one();
+            start_watch.notify_one();
             attempt
         };
         let follow = async {
-            is_busy.notified().await;
+            start_watch.notified().await;
             watch.follow(&self.0.api, &name::of(&claim.key), &self.0.watch_warning).await
         };
         tokio::select! {
@@ -402,11 +407,11 @@ impl Backend for Kubernetes {
 
     async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
         // Copies of a renewal would conflict with each other.
-        let id = |renew: &Renew<'_>| (ptr::from_ref(renew.grant).addr(), renew.ttl);
-        let distinct: HashMap<_, _> = batch.iter().map(|renew| (id(renew), renew)).collect();
+        let grant_and_ttl = |renew: &Renew<'_>| (ptr::from_ref(renew.grant).addr(), renew.ttl);
+        let distinct: HashMap<_, _> = batch.iter().map(|renew| (grant_and_ttl(renew), renew)).collect();
         let answers = join_all(distinct.values().map(|renew| self.renew_one(renew))).await;
         let answers: HashMap<_, _> = distinct.keys().zip(answers).collect();
-        batch.iter().map(|renew| answers[&id(renew)].clone()).collect()
+        batch.iter().map(|renew| answers[&grant_and_ttl(renew)].clone()).collect()
     }
 
     async fn release(&self, grant: &Grant) -> Result<Release> {

@@ -31,6 +31,9 @@ impl Limiter {
     /// this time, however slow the server is.
     const RENEWAL_TURN: Duration = Duration::from_secs(1);
 
+    /// A renewal is expected to take this many times as long as the last one.
+    const RENEWAL_MARGIN: f64 = 1.25;
+
     pub(crate) const fn new() -> Self {
         let served = Mutex::new(Served { count: 0, took: Duration::ZERO });
         Self { free: Semaphore::const_new(Self::MAX_CALLS), served }
@@ -57,7 +60,8 @@ impl Limiter {
     ) -> Result<T, Problem> {
         let must_wait = self.free.available_permits() == 0;
         let turn = self.turn(longest_request).await?;
-        if must_wait && deadline.is_some_and(|deadline| deadline.remaining() <= self.served().took.mul_f64(1.25)) {
+        let is_too_close = |deadline: Moment| deadline.remaining() <= self.served().took.mul_f64(Self::RENEWAL_MARGIN);
+        if must_wait && deadline.is_some_and(is_too_close) {
             let message = "the API server is too slow to renew all locks in time; hold fewer, or use a longer ttl";
             return Err(Problem::unavailable(message));
         }

@@ -7,16 +7,23 @@ use lock_core::LockKey;
 /// The beginning of the names that contain the hash of a key.
 const HASHED: &str = "hasp.";
 
+/// The limits of Kubernetes, in bytes.
+const LONGEST_NAME: usize = 253;
+const LONGEST_NAMESPACE: usize = 63;
+
+/// How many bytes of a hashed name show the words of its key.
+const LONGEST_READABLE_PART: usize = 40;
+
 /// Returns the name of a key's Lease: the key itself if Kubernetes allows that, so that other programs can share the
 /// Lease. Otherwise it is `hasp.<readable part>.<SHA-256 of the key>`.
 pub(crate) fn of(key: &LockKey) -> String {
     let key = key.as_str();
-    if key.len() <= 253 && key.split('.').all(is_dns_label) && !is_hashed(key) {
+    if key.len() <= LONGEST_NAME && key.split('.').all(is_dns_label) && !is_hashed(key) {
         return key.to_owned();
     }
     let words = key.split(|letter: char| !letter.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
     let mut readable = words.collect::<Vec<_>>().join("-").to_ascii_lowercase();
-    readable.truncate(40);
+    readable.truncate(LONGEST_READABLE_PART);
     let mut name = match readable.trim_end_matches('-') {
         "" => HASHED.to_owned(),
         readable => format!("{HASHED}{readable}."),
@@ -32,7 +39,7 @@ pub(crate) fn is_hashed(name: &str) -> bool {
 }
 
 pub(crate) fn is_namespace(name: &str) -> bool {
-    name.len() <= 63 && is_dns_label(name)
+    name.len() <= LONGEST_NAMESPACE && is_dns_label(name)
 }
 
 /// Lower-case letters, digits and inner hyphens.

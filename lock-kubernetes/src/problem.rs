@@ -255,7 +255,8 @@ fn missing_verb(said: &str) -> Option<&str> {
     if said.ends_with(" is forbidden: ") {
         return Some("create");
     }
-    said.split_once(" resource \"leases\"")?.0.rsplit_once(" cannot ").map(|(_, verb)| verb)
+    let (up_to_verb, _) = said.split_once(" resource \"leases\"")?;
+    up_to_verb.rsplit_once(" cannot ").map(|(_, verb)| verb)
 }
 
 /// What to do about a failure of TLS. rustls refuses some certificates that kubectl accepts.

@@ -14,6 +14,7 @@ use lock_core::{FencingToken, LockKey};
 use serde_json::json;
 
 pub(crate) use self::terms::Terms;
+use self::terms::{CLAIM_DIGITS, StoredTerms};
 use crate::name;
 
 /// The label of a Lease that Hasp has created, and so may delete.
@@ -28,6 +29,12 @@ const TOKEN: &str = "hasp/token";
 /// Hasp's name as a field manager, in the `managedFields` of a Lease.
 pub(crate) const MANAGER: &str = "hasp";
 
+/// No Lease has this resource version, so a PUT with it can only create.
+pub(crate) const UNUSED_VERSION: &str = "1";
+
+/// Tokens stay below this, so that a `BIGINT` can hold them.
+const TOKEN_LIMIT: u64 = 1 << 63;
+
 /// A Lease as the server has sent it.
 #[derive(Clone, Debug)]
 pub(crate) struct Record {
@@ -35,6 +42,13 @@ pub(crate) struct Record {
     spec: LeaseSpec,
     /// The server's time when it answered, rounded down to a second.
     answered_at: Option<Timestamp>,
+}
+
+/// What a record shows of its holder's last write. A later write is greater, and so is any write with terms.
+#[derive(PartialEq, PartialOrd)]
+enum LastWrite {
+    WithoutTerms { renew_time: Option<Timestamp> },
+    WithTerms { version: u64 },
 }
 
 impl Record {
@@ -67,20 +81,25 @@ impl Record {
 
     /// The holder's claim id, or `None` if the holder is not a Hasp client.
     fn claim(&self) -> Option<&str> {
-        self.annotation(CLAIM).filter(|claim| claim.len() == 32 && self.holder().is_some_and(|at| at.ends_with(claim)))
+        let holder = self.holder()?;
+        self.annotation(CLAIM).filter(|claim| claim.len() == CLAIM_DIGITS && holder.ends_with(claim))
     }
 
     pub(crate) fn is_held_by(&self, claim: &Claim) -> bool {
         self.holder().is_some_and(|holder| holder.ends_with(&id_of(claim)))
     }
 
-    /// The holder's terms and their version. client-go and Hasp 0.1.2 write none.
-    fn terms(&self) -> Option<(u64, Terms)> {
+    /// The holder's terms. client-go and Hasp 0.1.2 write none.
+    fn stored_terms(&self) -> Option<StoredTerms> {
         Terms::read(self.metadata.annotations.as_ref()?, self.holder()?)
     }
 
+    fn terms(&self) -> Option<Terms> {
+        self.stored_terms().map(|stored| stored.terms)
+    }
+
     pub(crate) fn has_terms(&self, wanted: Terms) -> bool {
-        self.terms().map_or_else(|| Terms::held(self.ttl()), |(_, terms)| terms) == wanted
+        self.terms().unwrap_or_else(|| Terms::held(self.ttl())) == wanted
     }
 
     /// The holder's ttl.
@@ -90,7 +109,7 @@ impl Record {
 
     /// The ttl that a Hasp client has written. The one in the spec may come from another program.
     pub(crate) fn ttl_in_terms(&self) -> Option<Duration> {
-        self.terms().map(|(_, terms)| terms.ttl)
+        self.terms().map(|terms| terms.ttl)
     }
 
     /// The ttl that the holder may rely on. An admission webhook may have shortened the ttl in the spec, which other
@@ -111,12 +130,12 @@ impl Record {
     fn token(&self) -> Option<FencingToken> {
         self.claim()?;
         let is_first_version = matches!(self.managed_fields(), [only] if age::is_ours(only));
-        self.saved_token().or_else(|| token_from(self.version(), 0).filter(|_| is_first_version))
+        self.saved_token().or_else(|| parse_token(self.version()).filter(|_| is_first_version))
     }
 
     fn saved_token(&self) -> Option<FencingToken> {
         self.claim()?;
-        token_from(self.annotation(TOKEN)?, 0)
+        parse_token(self.annotation(TOKEN)?)
     }
 
     /// The token for a claim that holds or takes this Lease. `None` if the version is not a suitable number.
@@ -126,9 +145,9 @@ impl Record {
     /// this order from 1.35, and earlier releases on etcd have it too.
     pub(crate) fn token_for(&self, claim: &Claim) -> Option<FencingToken> {
         if self.is_held_by(claim) {
-            self.saved_token().or_else(|| token_from(self.version(), 0))
+            self.saved_token().or_else(|| parse_token(self.version()))
         } else {
-            token_from(self.version(), 1)
+            checked_token(self.version().parse::<u64>().ok()?.checked_add(1)?)
         }
     }
 
@@ -151,17 +170,20 @@ impl Record {
 
     /// Whether nobody has acquired, renewed or released the lock in between.
     pub(crate) fn has_write_of(&self, earlier: &Self) -> bool {
-        let terms = self.terms();
-        self.uid() == earlier.uid() && terms == earlier.terms() && (terms.is_some() || self.spec == earlier.spec)
+        let terms = self.stored_terms();
+        self.uid() == earlier.uid() && terms == earlier.stored_terms() && (terms.is_some() || self.spec == earlier.spec)
     }
 
     /// Whether the earlier holder is still there but has not written since, so any change comes from another program.
     pub(crate) fn lacks_renewal_since(&self, earlier: &Self) -> bool {
-        let last_write = |record: &Self| match record.terms() {
-            Some((version, _)) => (Some(version), None),
-            None => (None, record.spec.renew_time.as_ref().map(|time| time.0)),
-        };
-        self.holder() == earlier.holder() && last_write(self) <= last_write(earlier)
+        self.holder() == earlier.holder() && self.holders_last_write() <= earlier.holders_last_write()
+    }
+
+    fn holders_last_write(&self) -> LastWrite {
+        match self.stored_terms() {
+            Some(StoredTerms { version, .. }) => LastWrite::WithTerms { version },
+            None => LastWrite::WithoutTerms { renew_time: self.spec.renew_time.as_ref().map(|time| time.0) },
+        }
     }
 
     /// What `inspect` says about a held lock.
@@ -195,12 +217,12 @@ impl Record {
             annotations: name::is_hashed(&name).then(|| [(KEY.to_owned(), claim.key.to_string())].into()),
             labels: Some([(TEMPORARY.to_owned(), "true".to_owned())].into()),
             name: Some(name),
-            // No Lease has this version, so the PUT can only create. A Role can restrict a PUT to one name, but not a
-            // POST.
-            resource_version: Some("1".to_owned()),
+            // A PUT creates the Lease, because a Role can restrict a PUT to one name, but not a POST.
+            resource_version: Some(UNUSED_VERSION.to_owned()),
             ..ObjectMeta::default()
         };
-        held(Lease { metadata, spec: None }, claim, ttl, 0)
+        let transitions = 0;
+        held(Lease { metadata, spec: None }, claim, ttl, transitions)
     }
 
     /// This Lease, taken over by a claim.
@@ -284,7 +306,7 @@ fn annotations(lease: &mut Lease) -> &mut BTreeMap<String, String> {
 }
 
 fn id_of(claim: &Claim) -> String {
-    format!("{:032x}", claim.id.bits())
+    format!("{:0CLAIM_DIGITS$x}", claim.id.bits())
 }
 
 /// The wall clock, for people and other programs. Hasp never ends a lease by such a time.
@@ -296,7 +318,10 @@ fn seconds(ttl: Duration) -> i32 {
     ttl.as_secs().try_into().expect("a ttl is at most a year")
 }
 
-/// A number plus `offset`, if a `BIGINT` can hold the sum.
-fn token_from(number: &str, offset: u64) -> Option<FencingToken> {
-    number.parse::<u64>().ok()?.checked_add(offset).filter(|token| *token < 1 << 63).map(FencingToken::new)
+fn parse_token(number: &str) -> Option<FencingToken> {
+    checked_token(number.parse().ok()?)
+}
+
+fn checked_token(number: u64) -> Option<FencingToken> {
+    (number < TOKEN_LIMIT).then(|| FencingToken::new(number))
 }

@@ -103,7 +103,8 @@ impl Dialer {
 
     /// Adds TLS for URLs that begin with `https`.
     fn secure<T>(&self, connector: T) -> HttpsConnector<T> {
-        HttpsConnector::new(connector, Arc::clone(&self.tls), false, Arc::clone(&self.name))
+        let forces_https = false;
+        HttpsConnector::new(connector, Arc::clone(&self.tls), forces_https, Arc::clone(&self.name))
     }
 }
 

@@ -43,9 +43,9 @@ impl Login {
     pub(super) async fn new(mut config: Config, max_wait: Duration) -> Result<Self, Problem> {
         let (began, user) = (Moment::now(), &mut config.auth_info);
         // kube itself handles an `auth-provider`, and a user name with a password.
-        let has_other = user.auth_provider.is_some() || user.username.is_some() && user.password.is_some();
-        let stored = if has_other { None } else { stored_token(user)? };
-        let plug_in = user.exec.take().filter(|_| !has_other && stored.is_none());
+        let is_left_to_kube = user.auth_provider.is_some() || user.username.is_some() && user.password.is_some();
+        let stored = if is_left_to_kube { None } else { stored_token(user)? };
+        let plug_in = user.exec.take().filter(|_| !is_left_to_kube && stored.is_none());
         let credential = match &plug_in {
             Some(plug_in) => plug_in::run(plug_in, max_wait).await?,
             None => Credential { token: stored, ..Credential::default() },
@@ -60,12 +60,13 @@ impl Login {
             _ => stored_identity(user)?,
         };
         // Some plug-ins write the end of the year 9999, which a `Timestamp` cannot hold. That counts as no expiry.
-        let (due, lifetime) = match credential.expiration_timestamp.and_then(|end| end.parse::<Timestamp>().ok()) {
+        let expiry = credential.expiration_timestamp.and_then(|end| end.parse::<Timestamp>().ok());
+        let (due_after, lifetime) = match expiry {
             Some(end) => {
                 let lifetime = Duration::try_from(end.duration_since(Timestamp::now())).unwrap_or_default();
                 (lifetime.saturating_sub(REFRESH_TIME).max(lifetime / 2), lifetime)
             }
-            None if has_other || plug_in.is_some() => (Duration::MAX, Duration::MAX),
+            None if is_left_to_kube || plug_in.is_some() => (Duration::MAX, Duration::MAX),
             None => (REFRESH_TIME, REFRESH_TIME),
         };
         Ok(Self {
@@ -74,7 +75,7 @@ impl Login {
             authorization: config.auth_layer().map_err(|error| Problem::of_configuration(&error))?,
             impersonation: config.extra_headers_layer().map_err(|error| Problem::of_configuration(&error))?,
             took: Duration::from_secs(Moment::now().saturating_duration_since(began).as_secs()),
-            due_at: Moment::now().saturating_add(due),
+            due_at: Moment::now().saturating_add(due_after),
             expires_at: Moment::now().saturating_add(lifetime),
         })
     }

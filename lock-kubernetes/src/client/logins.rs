@@ -19,7 +19,7 @@ use crate::problem::Problem;
 const MIN_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The extra time in which a login that has timed out can kill its plug-in.
-const KILL_GRACE: Duration = Duration::from_secs(1);
+const TIME_TO_KILL: Duration = Duration::from_secs(1);
 
 /// A login in progress. All requests that wait for it share it, and none of them can cancel it.
 type PendingLogin = Shared<BoxFuture<'static, Result<Arc<Login>, Problem>>>;
@@ -43,7 +43,7 @@ impl LoginCache {
     /// Logs in for the first time. Each login may take `max_wait`.
     pub(super) async fn new(mut config: Config, max_wait: Duration) -> Result<Self, Problem> {
         let log_in = |config| async move {
-            let login = timeout(max_wait.saturating_add(KILL_GRACE), log_in(config, max_wait));
+            let login = timeout(max_wait.saturating_add(TIME_TO_KILL), log_in(config, max_wait));
             login.await.map_err(|_| Problem::slow_login(max_wait))?
         };
         let user = &config.auth_info;
@@ -118,7 +118,7 @@ impl LoginCache {
             if let Ok(login) = outcome {
                 state.current = login;
             }
-        } else if state.changed_at.saturating_add(self.max_wait).saturating_add(KILL_GRACE) <= Moment::now() {
+        } else if state.changed_at.saturating_add(self.max_wait).saturating_add(TIME_TO_KILL) <= Moment::now() {
             // Give up a login that hangs, for example while it reads a file.
             state.next = None;
         }

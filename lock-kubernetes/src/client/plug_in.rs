@@ -33,6 +33,11 @@ struct ExecCredential {
     status: Credential,
 }
 
+enum Output {
+    Complete { status: ExitStatus, stdout: Vec<u8> },
+    TooLarge,
+}
+
 /// Kills a plug-in that takes longer than `max_wait`. No error quotes its arguments or its standard output.
 pub(super) async fn run(plug_in: &ExecConfig, max_wait: Duration) -> Result<Credential, Problem> {
     let program = plug_in.command.as_deref().ok_or_else(|| Problem::failed_login("its plug-in has no `command`"))?;
@@ -43,18 +48,14 @@ pub(super) async fn run(plug_in: &ExecConfig, max_wait: Duration) -> Result<Cred
     };
     let mut child = command(program, plug_in).spawn().map_err(not_run)?;
     let mut stderr = Vec::new();
-    let (status, stdout) = match timeout(max_wait, output_of(&mut child, &mut stderr)).await {
-        Ok(Ok(Some(output))) => output,
-        Ok(Ok(None)) => {
-            kill(&mut child).await;
-            return Err(Problem::failed_login(format!("its plug-in printed more than {} MiB", MAX_SIZE >> 20)));
-        }
-        Ok(Err(cause)) => return Err(not_run(cause)),
-        Err(_) => {
-            kill(&mut child).await;
-            // Quote the plug-in's messages, because it may have asked the user to do something.
-            return Err(Problem::slow_login(max_wait).quoting(&stderr));
-        }
+    let Ok(output) = timeout(max_wait, output_of(&mut child, &mut stderr)).await else {
+        kill(&mut child).await;
+        // Quote the plug-in's messages, because it may have asked the user to do something.
+        return Err(Problem::slow_login(max_wait).quoting(&stderr));
+    };
+    let Output::Complete { status, stdout } = output.map_err(not_run)? else {
+        kill(&mut child).await;
+        return Err(Problem::failed_login(format!("its plug-in printed more than {} MiB", MAX_SIZE >> 20)));
     };
     if !status.success() {
         return Err(Problem::failed_plug_in(status, &stderr));
@@ -63,9 +64,8 @@ pub(super) async fn run(plug_in: &ExecConfig, max_wait: Duration) -> Result<Cred
     printed.map(|printed| printed.status).map_err(|_| Problem::failed_login("its plug-in printed no ExecCredential"))
 }
 
-/// Returns `None` if the output is too large. Does not wait for the end of the standard error, which a child process of
-/// the plug-in may keep open.
-async fn output_of(child: &mut Child, stderr: &mut Vec<u8>) -> io::Result<Option<(ExitStatus, Vec<u8>)>> {
+/// Does not wait for the end of the standard error, which a child process of the plug-in may keep open.
+async fn output_of(child: &mut Child, stderr: &mut Vec<u8>) -> io::Result<Output> {
     let pipe = child.stderr.take().map(|pipe| pipe.take(MAX_MESSAGES));
     let messages = async {
         if let Some(mut pipe) = pipe {
@@ -77,7 +77,10 @@ async fn output_of(child: &mut Child, stderr: &mut Vec<u8>) -> io::Result<Option
     let output = async {
         let (mut pipe, mut stdout) = (child.stdout.take().expect("it is a pipe").take(MAX_SIZE + 1), Vec::new());
         pipe.read_to_end(&mut stdout).await?;
-        Ok(if pipe.limit() == 0 { None } else { Some((wait_for_exit(child).await?, stdout)) })
+        if pipe.limit() == 0 {
+            return Ok(Output::TooLarge);
+        }
+        Ok(Output::Complete { status: wait_for_exit(child).await?, stdout })
     };
     tokio::select! {
         biased;

@@ -134,7 +134,9 @@ impl Pool {
                 pool.state().last_handshake = opened_at.saturating_duration_since(began);
                 Connection { sender, certificate: dialer.certificate, opened_at, idle_since: None }
             });
-            if let Err(Ok(connection)) = caller.send(connection) {
+            if let Err(unwanted) = caller.send(connection)
+                && let Ok(connection) = unwanted
+            {
                 pool.put_late(connection);
             }
         });

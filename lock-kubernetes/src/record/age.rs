@@ -62,11 +62,14 @@ impl Record {
 
     /// How long after the holder's last write the lock counts as held.
     fn lifetime(&self, clock_margin: Duration) -> Duration {
-        let terms = self.terms().map(|(_, terms)| terms);
+        let terms = self.terms();
+        let is_held_by_hasp = terms.is_some() || self.claim().is_some();
         // client-go counts from the reply to its write, which may have taken almost a whole ttl.
-        let ttl = if terms.is_some() || self.claim().is_some() { self.ttl() } else { self.ttl() * 2 };
+        let ttl = if is_held_by_hasp { self.ttl() } else { self.ttl() * 2 };
         let ttl = if terms.is_none() && self.has_foreign_ttl() { ttl.max(UNKNOWN_TTL) } else { ttl };
-        let needs_margin = clock_margin == Duration::MAX || !terms.is_some_and(|terms| terms.is_released);
+        let trusts_no_clock = clock_margin == Duration::MAX;
+        let is_released = terms.is_some_and(|terms| terms.is_released);
+        let needs_margin = trusts_no_clock || !is_released;
         (ttl + ROUNDING).saturating_add(if needs_margin { clock_margin } else { Duration::ZERO })
     }
 
@@ -79,14 +82,15 @@ impl Record {
     }
 
     fn terms_written_at(&self) -> Option<Timestamp> {
-        let field = format!("f:{PREFIX}{}", self.terms()?.0);
+        let field = format!("f:{PREFIX}{}", self.stored_terms()?.version);
         let mut ours = self.managed_fields().iter().filter(|entry| is_ours(entry));
         time_of(ours.find(|entry| owns(entry, &["f:metadata", "f:annotations", &field]))?)
     }
 
     /// The last write of a holder without terms.
     fn spec_written_at(&self) -> Option<Timestamp> {
-        Some(self.last_write(RENEWAL)?).max(self.last_write(HOLDER))
+        let renewed_at = self.last_write(RENEWAL)?;
+        Some(self.last_write(HOLDER).map_or(renewed_at, |taken_at| taken_at.max(renewed_at)))
     }
 
     /// Whether another program may have changed the ttl since the holder's last write.

@@ -13,6 +13,9 @@ use std::time::Duration;
 pub(super) const PREFIX: &str = "hasp/lease.";
 const RELEASED: &str = "released";
 
+/// The length of a claim id, in hexadecimal digits.
+pub(super) const CLAIM_DIGITS: usize = 32;
+
 /// What a holder has asked for in one write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Terms {
@@ -21,22 +24,30 @@ pub(crate) struct Terms {
     pub(crate) is_released: bool,
 }
 
+/// Terms as a Lease stores them.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct StoredTerms {
+    pub(super) terms: Terms,
+    /// The version in the annotation's name, which grows with each write.
+    pub(super) version: u64,
+}
+
 impl Terms {
     /// The terms of a holder that still works under the lock.
     pub(crate) const fn held(ttl: Duration) -> Self {
         Self { ttl, is_released: false }
     }
 
-    /// Finds the last terms of this holder, and the version in their name. There may be several annotations: other
-    /// programs keep those of earlier holders, and applying a saved copy of the Lease brings old ones back.
-    pub(crate) fn read(annotations: &BTreeMap<String, String>, holder: &str) -> Option<(u64, Self)> {
+    /// Finds the last terms of this holder. There may be several annotations: other programs keep those of earlier
+    /// holders, and applying a saved copy of the Lease brings old ones back.
+    pub(super) fn read(annotations: &BTreeMap<String, String>, holder: &str) -> Option<StoredTerms> {
         let all = annotations.iter().filter_map(|(name, text)| {
             let (version, mut words) = (name.strip_prefix(PREFIX)?.parse::<u64>().ok()?, text.split(' '));
-            words.next().filter(|claim| claim.len() == 32 && holder.ends_with(claim))?;
+            words.next().filter(|claim| claim.len() == CLAIM_DIGITS && holder.ends_with(claim))?;
             let ttl = Duration::from_secs(words.next()?.parse::<u32>().ok()?.into());
-            Some((version, Self { ttl, is_released: words.next() == Some(RELEASED) }))
+            Some(StoredTerms { terms: Self { ttl, is_released: words.next() == Some(RELEASED) }, version })
         });
-        all.max_by_key(|(version, _)| *version)
+        all.max_by_key(|stored| stored.version)
     }
 
     /// Replaces all earlier terms.
