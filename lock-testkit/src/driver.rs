@@ -41,7 +41,17 @@ type Failure = Box<dyn Error + Send + Sync>;
 /// ```
 #[must_use]
 pub fn serve<B: Backend>(connect: impl AsyncFnOnce(&str, Duration) -> lock_core::Result<B>) -> ExitCode {
-    match run(connect) {
+    serve_with(async |address, ttl| Ok(Client::new(Arc::new(connect(address, ttl).await?), ttl)), Client::answer)
+}
+
+/// As [`serve`], for Hasp's own drivers whose lock is not a bare backend. `answer` gets the words of each line.
+#[doc(hidden)]
+#[must_use]
+pub fn serve_with<C>(
+    connect: impl AsyncFnOnce(&str, Duration) -> lock_core::Result<C>,
+    answer: impl AsyncFnMut(&mut C, &[&str]) -> Result<String, Failure>,
+) -> ExitCode {
+    match run(connect, answer) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("error: {error}");
@@ -50,19 +60,21 @@ pub fn serve<B: Backend>(connect: impl AsyncFnOnce(&str, Duration) -> lock_core:
     }
 }
 
-fn run<B: Backend>(connect: impl AsyncFnOnce(&str, Duration) -> lock_core::Result<B>) -> Result<(), Failure> {
+fn run<C>(
+    connect: impl AsyncFnOnce(&str, Duration) -> lock_core::Result<C>,
+    mut answer: impl AsyncFnMut(&mut C, &[&str]) -> Result<String, Failure>,
+) -> Result<(), Failure> {
     const USAGE: &str = "the last two arguments must be the address of the store, and the lease in milliseconds";
 
     let arguments: Vec<_> = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
     let [.., address, lease] = &arguments[..] else { return Err(USAGE.into()) };
     let ttl = Duration::from_millis(lease.parse().map_err(|_| USAGE)?);
     let runtime = Runtime::new()?;
-    let mut client =
-        runtime.block_on(async { connect(address, ttl).await.map(|backend| Client::new(Arc::new(backend), ttl)) })?;
+    let mut client = runtime.block_on(async { connect(address, ttl).await })?;
     writeln!(io::stdout(), "ready")?;
     for line in io::stdin().lines() {
-        let answer = runtime.block_on(client.answer(&line?)).unwrap_or_else(|error| format!("error {error}"));
-        writeln!(io::stdout(), "{}", answer.replace('\n', " "))?;
+        let outcome = runtime.block_on(answer(&mut client, &line?.split(' ').collect::<Vec<_>>()));
+        writeln!(io::stdout(), "{}", outcome.unwrap_or_else(|error| format!("error {error}")).replace('\n', " "))?;
     }
     Ok(())
 }
@@ -83,10 +95,10 @@ impl Client {
         Self { locks, lease, failed: HashMap::new(), held: HashMap::new() }
     }
 
-    async fn answer(&mut self, line: &str) -> Result<String, Failure> {
+    async fn answer(&mut self, words: &[&str]) -> Result<String, Failure> {
         const NOT_HELD: &str = "this driver does not hold the lock";
 
-        Ok(match line.split(' ').collect::<Vec<_>>()[..] {
+        Ok(match *words {
             ["try", name] => self.acquire(name, false).await?.to_owned(),
             ["acquire", name] => self.acquire(name, true).await?.to_owned(),
             ["release", name] => {

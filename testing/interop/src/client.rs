@@ -25,8 +25,6 @@ pub(crate) enum LateRelease {
     Refused,
     /// The client may report success.
     Unnoticed,
-    /// Not tested, because pausing the driver does not pause the holder.
-    Untested,
 }
 
 pub(crate) const CLIENTS: &[ForeignClient] = &[
@@ -68,7 +66,7 @@ pub(crate) const CLIENTS: &[ForeignClient] = &[
         renews: true,
         wakes_us: true,
         reentrant: false,
-        late_release: LateRelease::Untested,
+        late_release: LateRelease::Unnoticed,
     },
     ForeignClient {
         library: library::CURATOR,

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use lock_stores::kind::Store;
-use lock_testkit::{EtcdCluster, Process, RedisNodes, RedisServer, ZooKeeperEnsemble};
+use lock_testkit::{EtcdCluster, RedisNodes, RedisServer, ZooKeeperEnsemble};
 
 use crate::client::ForeignClient;
 use crate::driver::Driver;
@@ -48,23 +48,22 @@ impl Fixture {
 
     /// Starts a driver of one side. If the driver dies, its locks are free after `lease`.
     pub(crate) fn driver(&self, client: &ForeignClient, side: Side, lease: Duration) -> Driver {
-        let address = match client.library.store {
-            Store::Etcd => self.etcd.get_or_init(|| EtcdCluster::start().unwrap()).urls().remove(0),
-            Store::Redis => self.redis().url(),
-            Store::Nodes => self.redis_nodes.get_or_init(|| RedisNodes::start(3).unwrap()).urls().join(","),
-            Store::ZooKeeper => self.zookeeper.get_or_init(zookeeper).hosts(),
+        let store = client.library.store;
+        let urls = match store {
+            Store::Etcd => self.etcd.get_or_init(|| EtcdCluster::start().unwrap()).urls(),
+            Store::Redis => vec![self.redis().url()],
+            Store::Nodes => self.redis_nodes.get_or_init(|| RedisNodes::start(3).unwrap()).urls(),
+            Store::ZooKeeper => vec![self.zookeeper.get_or_init(zookeeper).hosts()],
             other => unreachable!("no foreign client uses {other:?}"),
         };
-        let (mut command, prefix) = match side {
-            Side::Theirs => (theirs(client), client.prefix),
+        match side {
+            Side::Theirs => Driver::start(&client.library.driver().unwrap(), &urls, lease, client.prefix),
             Side::Ours => {
-                let mut command = Process::command(std::env::current_exe().unwrap());
-                command.args(["__drive", client.ours]);
-                (command, "")
+                let program = std::env::current_exe().unwrap().display().to_string();
+                let command = vec![program, "__drive".to_owned(), client.ours.to_owned()];
+                Driver::start(&lock_lab::driver::Driver::new(client.ours, "ours", store, command), &urls, lease, "")
             }
-        };
-        command.arg(address).arg(lease.as_millis().to_string());
-        Driver::start(command, prefix)
+        }
     }
 }
 
@@ -76,11 +75,4 @@ fn zookeeper() -> ZooKeeperEnsemble {
         .property("znode.container.checkIntervalMs", "500")
         .start()
         .unwrap()
-}
-
-fn theirs(client: &ForeignClient) -> std::process::Command {
-    let words = client.library.driver().unwrap().command;
-    let mut command = Process::command(&words[0]);
-    command.args(&words[1..]);
-    command
 }

@@ -27,11 +27,11 @@ fn main() -> ExitCode {
     if let [drive, client, address, lease] = arguments.as_slice()
         && drive == "__drive"
     {
-        let lease = Duration::from_millis(lease.parse().expect("the last argument is the lease in ms"));
-        match client.as_str() {
-            "rslock" => lock_stores::redis::rslock_driver::drive(address, lease).unwrap(),
-            _ => ours::drive(client, address, lease),
+        if client != "rslock" {
+            return ours::drive(client);
         }
+        let lease = Duration::from_millis(lease.parse().expect("the last argument is the lease in ms"));
+        lock_stores::redis::rslock_driver::drive(address, lease).unwrap();
         return ExitCode::SUCCESS;
     }
 

@@ -1,7 +1,7 @@
-//! Our own driver: acquires and releases locks of ours as standard input commands.
+//! Our own driver. Unlike that of `lock_testkit::driver::serve`, it locks through [`Locks`], as a user's program does.
 
 use std::collections::HashMap;
-use std::io;
+use std::process::ExitCode;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
@@ -10,30 +10,23 @@ use lock_core::{Lease, LockGuard, Locks, Options, Owner, Release, Result};
 use lock_etcd::{Etcd, EtcdOptions};
 use lock_redis::{Connection, ConnectionOptions, Reentrant, ReentrantOptions, Token, TokenOptions};
 use lock_redlock::{Redlock, RedlockOptions};
+use lock_stores::Failure;
 use lock_zookeeper::{Naming, ZooKeeper, ZooKeeperOptions};
-use tokio::runtime::Runtime;
+use tokio::task::block_in_place;
 use zookeeper_client::Client;
 
-/// Executes the commands for locks of `strategy` at `address`, with renewed leases, until standard input ends.
-pub(crate) fn drive(strategy: &str, address: &str, lease: Duration) {
-    let runtime = Runtime::new().unwrap();
-    let backend = runtime.block_on(connect(strategy, address, lease)).unwrap();
-    let locks = Locks::with_options(backend, Options::new().with_lease(Lease::renewed(lease)));
-    let mut holder = Holder { locks, owner: None, held: HashMap::new() };
-    println!("ready");
-
-    for line in io::stdin().lines() {
-        let line = line.unwrap();
-        let (command, name) = line.split_once(' ').unwrap();
-        let answer = match command {
-            "await-wake-up" => await_wake_up(strategy, address, lease, name),
-            _ => runtime.block_on(holder.answer(command, name)),
-        };
-        match answer {
-            Ok(answer) => println!("{answer}"),
-            Err(error) => println!("error {error}"),
-        }
-    }
+/// Executes the commands for locks of `strategy`, with renewed leases, until standard input ends.
+pub(crate) fn drive(strategy: &str) -> ExitCode {
+    let start = async |address: &str, lease| {
+        let options = Options::new().with_lease(Lease::renewed(lease));
+        let locks = Locks::with_options(connect(strategy, address, lease).await?, options);
+        Ok(Holder { address: address.to_owned(), lease, locks, owner: None, held: HashMap::new() })
+    };
+    lock_testkit::driver::serve_with(start, async |holder, words| match *words {
+        ["await-wake-up", name] => Ok(block_in_place(|| await_wake_up(strategy, &holder.address, holder.lease, name))?),
+        [command, name] => holder.answer(command, name).await,
+        _ => Err("unknown command".into()),
+    })
 }
 
 /// Acquires and releases a lock with a client whose clock stands still, so that it never polls.
@@ -79,15 +72,17 @@ async fn connect(strategy: &str, address: &str, lease: Duration) -> Result<Arc<d
 }
 
 struct Holder {
+    address: String,
+    lease: Duration,
     locks: Locks,
     owner: Option<Owner>,
     held: HashMap<String, Vec<LockGuard>>,
 }
 
 impl Holder {
-    async fn answer(&mut self, command: &str, name: &str) -> Result<String> {
+    async fn answer(&mut self, command: &str, name: &str) -> Result<String, Failure> {
         if command == "owner" {
-            let bits = u128::from_str_radix(&name.replace('-', ""), 16).unwrap();
+            let bits = u128::from_str_radix(&name.replace('-', ""), 16)?;
             self.owner = Some(Owner::from_bits(bits));
             return Ok("ok".to_owned());
         }
@@ -108,7 +103,7 @@ impl Holder {
                 holds.push(lock.acquire().await?);
                 "ok"
             }
-            "release" => match holds.pop().unwrap().release().await? {
+            "release" => match holds.pop().ok_or("this driver does not hold the lock")?.release().await? {
                 Release::Released => "ok",
                 Release::NotHeld => "lost",
             },
@@ -116,7 +111,7 @@ impl Holder {
                 let inspection = self.locks.backend().inspect(lock.key()).await?;
                 return Ok(inspection.waiters.unwrap().to_string());
             }
-            _ => panic!("unknown command `{command}`"),
+            _ => return Err("unknown command".into()),
         };
         Ok(answer.to_owned())
     }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use lock_core::Moment;
 use lock_stores::kind::Store;
 use lock_testkit::support::block_until;
+use nix::sys::signal::Signal;
 
 use crate::client::{CLIENTS, ForeignClient, LateRelease};
 use crate::fixture::{Fixture, Side};
@@ -32,11 +33,9 @@ pub(crate) fn of(client: &ForeignClient) -> Vec<(&'static str, Run)> {
         ("their_killed_waiter_does_not_block_us", |fixture, client| kills_waiter(fixture, client, Side::Theirs)),
         ("our_killed_waiter_does_not_block_them", |fixture, client| kills_waiter(fixture, client, Side::Ours)),
         ("they_acquire_when_we_pause", |fixture, client| pauses_holder(fixture, client, Side::Ours)),
+        ("we_acquire_when_they_pause", |fixture, client| pauses_holder(fixture, client, Side::Theirs)),
         ("a_mixed_crowd_never_overlaps", excludes_in_a_crowd),
     ];
-    if client.late_release != LateRelease::Untested {
-        trials.push(("we_acquire_when_they_pause", |fixture, client| pauses_holder(fixture, client, Side::Theirs)));
-    }
     if matches!(client.library.store, Store::Etcd | Store::ZooKeeper) {
         trials.push(("a_mixed_queue_is_served_in_order", serves_in_order));
         trials.push(("the_lock_of_the_readme_is_shared", shares_the_lock_of_the_readme));
@@ -132,7 +131,7 @@ fn kills_holder(fixture: &Fixture, client: &ForeignClient, holding: Side) {
     if is_renewed {
         waiter.stays_silent_for(Duration::from_millis(300));
     }
-    holder.process().kill().unwrap();
+    holder.program.processes().kill().unwrap();
     assert_eq!(waiter.answer(), "ok");
     assert!(Moment::now().saturating_duration_since(asked) > SHORT * 9 / 10, "the lock was free within its lease");
     assert_eq!(waiter.ask("release", &name), "ok");
@@ -145,7 +144,7 @@ fn kills_waiter(fixture: &Fixture, client: &ForeignClient, waiting: Side) {
     assert_eq!(holder.ask("acquire", &name), "ok");
     waiter.send("acquire", &name);
     waiter.stays_silent_for(Duration::from_millis(500));
-    waiter.process().kill().unwrap();
+    waiter.program.processes().kill().unwrap();
     assert_eq!(holder.ask("release", &name), "ok");
     holder.send("acquire", &name);
     assert_eq!(holder.answer(), "ok");
@@ -156,10 +155,10 @@ fn pauses_holder(fixture: &Fixture, client: &ForeignClient, holding: Side) {
     let mut holder = fixture.driver(client, holding, SHORT);
     let mut next = fixture.driver(client, holding.other(), LONG);
     assert_eq!(holder.ask("acquire", &name), "ok");
-    holder.process().stop().unwrap();
+    holder.program.processes().signal(Signal::SIGSTOP).unwrap();
     next.send("acquire", &name);
     assert_eq!(next.answer(), "ok");
-    holder.process().cont().unwrap();
+    holder.program.processes().signal(Signal::SIGCONT).unwrap();
     let late = holder.ask("release", &name);
     let may_be_unnoticed = holding == Side::Theirs && client.late_release == LateRelease::Unnoticed;
     assert!(late == "lost" || may_be_unnoticed && late == "ok", "{late}");

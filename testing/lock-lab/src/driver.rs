@@ -19,6 +19,7 @@ pub use lock_stores::driver::Driver;
 use lock_testkit::fault::Request;
 
 pub use self::check::check;
+pub use self::processes::Processes;
 pub use self::program::Program;
 
 /// The scenarios that are played with drivers, in the order in which reports show them.

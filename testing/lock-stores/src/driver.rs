@@ -70,7 +70,9 @@ impl Driver {
         Self::new(name, line, store, command.into())
     }
 
-    pub(crate) fn new(name: &str, summary: &str, store: Store, command: Vec<String>) -> Self {
+    /// The driver that this program and its first arguments start.
+    #[must_use]
+    pub fn new(name: &str, summary: &str, store: Store, command: Vec<String>) -> Self {
         let (name, summary, folder) = (name.to_owned(), summary.to_owned(), PathBuf::from("."));
         Self { name, summary, version: None, store, command, folder, found: Found::default() }
     }

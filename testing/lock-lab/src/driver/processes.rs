@@ -19,7 +19,7 @@ const MARK: &str = "HASP_DRIVER_PROCESS";
 
 /// A command and all that it starts. Dropping this kills them.
 #[derive(Debug)]
-pub(crate) struct Processes {
+pub struct Processes {
     /// The leader of the process group. Until it is reaped, no other group can get its number.
     watcher: Child,
     pub(super) first: Child,
@@ -43,7 +43,7 @@ impl Processes {
     }
 
     /// Sends a signal to all of them, also to those that are started meanwhile.
-    pub(crate) fn signal(&self, signal: Signal) -> io::Result<()> {
+    pub fn signal(&self, signal: Signal) -> io::Result<()> {
         let mut signalled = HashSet::new();
         loop {
             let mut new = self.running()?;
@@ -62,7 +62,7 @@ impl Processes {
     }
 
     /// Kills them, and returns how the first one has ended.
-    pub(crate) fn kill(&mut self) -> io::Result<ExitStatus> {
+    pub fn kill(&mut self) -> io::Result<ExitStatus> {
         while !self.running()?.is_empty() {
             self.signal(Signal::SIGKILL)?;
             thread::sleep(Duration::from_millis(1));

@@ -17,13 +17,16 @@ use crate::mutex::lock;
 /// How long a driver may take to start, or to answer a command that does not wait.
 pub(super) const ANSWER_LIMIT: Duration = Duration::from_secs(30);
 
+/// The standard output of a driver.
+type Lines = mpsc::Receiver<String>;
+
 /// A driver that has printed `ready`. Dropping it kills its processes.
 #[derive(Debug)]
 pub struct Program {
     pub(super) driver: Driver,
     processes: Mutex<Processes>,
     /// Locked from a command until its answer.
-    lines: tokio::sync::Mutex<mpsc::Receiver<String>>,
+    lines: tokio::sync::Mutex<Lines>,
     /// The end of its standard error.
     errors: watch::Receiver<Vec<u8>>,
     limit: Duration,
@@ -93,6 +96,27 @@ impl Program {
         }
     }
 
+    /// Sends a line as it is, and does not wait for its answer.
+    pub fn send(&self, line: &str) {
+        if let Some(input) = &mut self.processes().first.stdin {
+            // If the driver no longer reads, the missing answer gives the better error.
+            drop(input.write_all(format!("{line}\n").as_bytes()));
+        }
+    }
+
+    /// The answer to a command that was [sent](Self::send), or `None` if the driver is silent for `limit`.
+    ///
+    /// # Errors
+    ///
+    /// [`BadDriver`] if it ends.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: the next call gets the answer.
+    pub async fn answer_within(&self, command: &str, limit: Duration) -> Result<Option<String>, Failure> {
+        self.receive(&mut *self.lines.lock().await, command, limit).await
+    }
+
     /// Sends an optional command. Returns its `count` numbers, or the line with its error.
     pub(super) async fn numbers(
         &self,
@@ -124,12 +148,13 @@ impl Program {
         }
     }
 
-    pub(crate) fn processes(&self) -> MutexGuard<'_, Processes> {
+    /// Its processes, to pause or kill them.
+    pub fn processes(&self) -> MutexGuard<'_, Processes> {
         lock(&self.processes)
     }
 
     /// Kills the driver. Returns an error with this problem, and with the end of its standard error.
-    pub(super) async fn fail(&self, problem: &str) -> Failure {
+    pub async fn fail(&self, problem: &str) -> Failure {
         if let Err(error) = self.processes().kill() {
             return error.into();
         }
@@ -146,18 +171,20 @@ impl Program {
         if let Ok(line) = lines.try_recv() {
             return Err(self.fail(&format!("printed `{}` without a command; {ONLY_ANSWERS}", shown(&line))).await);
         }
-        if let Some(input) = &mut self.processes().first.stdin {
-            // If the driver no longer reads, the missing answer gives the better error.
-            drop(input.write_all(format!("{command} {}\n", self.driver.lock_name(key)).as_bytes()));
+        self.send(&format!("{command} {}", self.driver.lock_name(key)));
+        if let Some(line) = self.receive(&mut lines, command, self.limit).await? {
+            return Ok(line);
         }
-        let problem = match within(self.limit, lines.recv()).await {
-            Some(Some(line)) => return Ok(line),
-            Some(None) => format!("{} before it answered `{command}`", self.end().await?),
-            None => {
-                format!("did not answer `{command}` within {:?}; it hangs, or does not flush each line", self.limit)
-            }
-        };
-        Err(self.fail(&problem).await)
+        let silence = format!("did not answer `{command}` within {:?}", self.limit);
+        Err(self.fail(&format!("{silence}; it hangs, or does not flush each line")).await)
+    }
+
+    async fn receive(&self, lines: &mut Lines, command: &str, limit: Duration) -> Result<Option<String>, Failure> {
+        let Some(received) = within(limit, lines.recv()).await else { return Ok(None) };
+        match received {
+            Some(line) => Ok(Some(line)),
+            None => Err(self.fail(&format!("{} before it answered `{command}`", self.end().await?)).await),
+        }
     }
 
     async fn wrong_answer(&self, command: &str, line: &str, right: &str) -> Failure {
@@ -198,7 +225,7 @@ fn shown(line: &str) -> String {
     line.chars().take(300).map(escaped).collect()
 }
 
-fn read_lines(output: ChildStdout) -> mpsc::Receiver<String> {
+fn read_lines(output: ChildStdout) -> Lines {
     const LONGEST: u64 = 1 << 20;
 
     let (sender, lines) = mpsc::channel(1);
