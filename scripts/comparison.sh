@@ -48,7 +48,7 @@ check_options() {
 prepare_stores() {
     local chosen own stores store needs problem
     chosen=$(chosen_stores "$@")
-    # The table of docs/faults.md has a column for every store.
+    # The tables of faults have a column for every store.
     if [ "$1" = faults ] && [ -n "$(values_of --docs "$@")" ] && ! is_among --peers "$@"; then
         chosen+=$'\n'kubernetes
     fi

@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # `./x simulate`.
 
-# Simulates the driver and Redlock's rounds (testing/README.md, "Simulation").
+# Simulates lock-core and Redlock's rounds (testing/README.md, "Simulation").
 simulate() {
     local seeds=$1 crate
     [[ $seeds =~ ^[1-9][0-9]{0,17}$ ]] || fail "\`$seeds\` is not a number of seeds; try: ./x simulate 100000"

@@ -1,4 +1,4 @@
-//! `cargo bench`: three workloads of `./x bench` under criterion, and the driver alone. A private server starts only
+//! `cargo bench`: three workloads of `./x bench` under criterion, and `lock-core` alone. A private server starts only
 //! if the filter selects a benchmark that needs it.
 
 use std::time::{Duration, Instant};

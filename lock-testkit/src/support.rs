@@ -79,7 +79,7 @@ pub async fn acquire(backend: &dyn Backend, claim: &Claim) -> Grant {
     granted.unwrap_or_else(|| panic!("another owner holds `{}`", claim.key))
 }
 
-/// As [`acquire`], but it retries after [`Unavailable`](ErrorKind::Unavailable), as the driver does. For tests with a
+/// As [`acquire`], but it retries after [`Unavailable`](ErrorKind::Unavailable), as `Locks` does. For tests with a
 /// short request timeout, which a request may exceed on a busy machine.
 ///
 /// # Panics

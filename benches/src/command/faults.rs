@@ -5,11 +5,11 @@ use clap::Args;
 use lock_lab::existing::ExistingServers;
 use lock_lab::failure::Failure;
 use lock_lab::progress::Progress;
-use lock_lab::scenario::{Observed, catalogue};
+use lock_lab::scenario::catalogue;
 use lock_lab::strategy::ours;
 use lock_lab::{driver, faults_page};
 
-use crate::comparison::data::{Comparison, Effect, Profile};
+use crate::comparison::data::{Comparison, Profile};
 use crate::comparison::{self, Plan};
 use crate::drivers::DriverOptions;
 use crate::peers_page;
@@ -21,9 +21,10 @@ use crate::servers::ServerOptions;
 /// Play faults with the strategies, and check that each strategy breaks or holds as documented.
 ///
 /// To play a fault, the command starts real servers and clients that use a lock. Then it pauses or kills processes,
-/// disturbs their network, or changes their clocks. The strategy "breaks" if this causes an anomaly, such as two
-/// clients that hold the lock at the same time. It "overlaps" if the fault is meant to give two holders and the data
-/// stays intact. Otherwise it "holds". A weak strategy that holds where it must break is an error, too.
+/// disturbs their network, or changes their clocks. The strategy "breaks" if data can then be damaged, as by two
+/// clients that hold the lock at the same time. It is "stuck" if only time is lost, and it "overlaps" if the fault is
+/// meant to give two holders and the data stays intact. Otherwise it "holds". A weak strategy that holds where it must
+/// break is an error, too.
 ///
 /// The command `list` describes all faults and anomalies. Playing all faults takes minutes.
 ///
@@ -41,8 +42,8 @@ pub(crate) struct Faults {
     stores: StoreOptions,
     #[command(flatten)]
     drivers: DriverOptions,
-    /// Update the generated tables in this file, which is docs/faults.md. This needs all faults and all strategies.
-    /// With --peers it is docs/drivers.md, and the faults are played three times.
+    /// Update the generated tables in this file, which is benches/faults.md or docs/faults.md. This needs all faults
+    /// and all strategies. With --peers it is docs/drivers.md, and the faults are played three times.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["ids", "strategy", "stores", "driver"])]
     docs: Option<PathBuf>,
     #[command(flatten)]
@@ -117,13 +118,7 @@ fn renew(page: &str, run: &Comparison) -> Result<String, Failure> {
         .map(|fault| faults_page::Effect {
             scenario: &fault.scenario,
             strategy: &fault.strategy,
-            observed: match fault.observed {
-                Effect::Unsafe | Effect::Stuck => Observed::Breaks,
-                Effect::Holds if fault.overlaps => Observed::Overlaps,
-                Effect::Holds => Observed::Holds,
-                Effect::NotPlayed => Observed::NotPlayed,
-                Effect::Inconclusive => Observed::Inconclusive(String::new()),
-            },
+            word: fault.in_words(),
         })
         .collect();
     Ok(faults_page::renew(page, &effects).ok_or("the page has no lines that mark the generated tables")?)

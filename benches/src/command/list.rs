@@ -22,7 +22,7 @@ pub(crate) fn text() -> String {
         let _ = writeln!(text, "  {:20} {}", anomaly.to_string(), anomaly.summary());
     }
     text.push_str(
-        "\nIn Hasp's repository, docs/faults.md explains the faults, and has their effect on each strategy.\n",
+        "\nIn Hasp's repository, benches/faults.md explains the faults, and has their effect on each strategy.\n",
     );
     text
 }

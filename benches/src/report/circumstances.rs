@@ -62,7 +62,7 @@ fn choice(findings: &Findings<'_>, info: &ScenarioInfo) -> Option<Circumstance> 
     };
     let seen = plays(&info.id, &[&first.0.name, &safe.0.name]);
     let then = format!(
-        "{} still {}. It breaks {}.",
+        "{} still {}. It harms {}.",
         names(&held),
         if held.len() == 1 { "holds" } else { "hold" },
         names(&broke)
@@ -88,14 +88,14 @@ pub(crate) fn of_play(findings: &Findings<'_>, cell: &FaultResult) -> Vec<Text> 
         let verb = match (cell.broke(), others.len()) {
             (true, 1) => "holds",
             (true, _) => "hold",
-            (false, 1) => "breaks",
-            (false, _) => "break",
+            (false, 1) => "fails",
+            (false, _) => "fail",
         };
         text.push(words(&reason.map_or_else(|| format!(" {verb}."), |reason| format!(" {verb}: {reason}."))));
         texts.push(text);
     }
     if texts.is_empty() {
-        let outcome = if cell.broke() { "It breaks" } else { "It holds with" };
+        let outcome = if cell.broke() { "It harms" } else { "It holds with" };
         texts.push(vec![words(&format!("{outcome} every strategy that was played."))]);
     }
     texts

@@ -78,6 +78,11 @@ impl<'a> Findings<'a> {
         self.run.faults.iter().any(|cell| cell.strategy == strategy && cell.observed != Effect::NotPlayed)
     }
 
+    /// Whether a fault cost this strategy time, but endangered no data.
+    pub(crate) fn was_only_stuck(&self, scenario: &str, strategy: &str) -> bool {
+        self.cell(scenario, strategy).is_some_and(|cell| cell.observed == Effect::Stuck)
+    }
+
     /// Whether a fault broke every strategy that it applies to.
     pub(crate) fn breaks_all(&self, scenario: &str) -> bool {
         self.breaks_all.contains(scenario)

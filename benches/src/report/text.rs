@@ -91,7 +91,9 @@ fn breaks(findings: &Findings<'_>, strategy: &str) -> String {
 
     let broke = findings.breaks(strategy);
     let (shared, own): (Vec<_>, Vec<_>) = broke.into_iter().partition(|info| findings.breaks_all(&info.id));
-    let mut names: Vec<_> = own.iter().take(MOST).map(|info| format!("{} ({})", info.name, info.id)).collect();
+    let only_stuck = |id| if findings.was_only_stuck(id, strategy) { ", only stuck" } else { "" };
+    let mut names: Vec<_> =
+        own.iter().take(MOST).map(|info| format!("{} ({}{})", info.name, info.id, only_stuck(&info.id))).collect();
     if own.len() > MOST {
         names.push(format!("{} more", own.len() - MOST));
     }
@@ -278,7 +280,7 @@ pub(super) fn unexpected(document: &mut Document, run: &Comparison) {
 fn explain(document: &mut Document, cell: &FaultResult) {
     let FaultResult { scenario, strategy, reason, expected, inconclusive_because, seen, .. } = cell;
     let expected = match expected {
-        Documented::Breaks => "breaks",
+        Documented::Breaks => "breaks or stuck",
         Documented::Holds => "holds",
         Documented::NotApplicable => "-",
         Documented::None => {

@@ -139,8 +139,8 @@ fn check_x(command: &str, arguments: &[&str]) -> Result<(), String> {
     if help.code != 0 {
         return Err(help.messages);
     }
-    // A test of `lock-lab` checks that the tables of this page are complete.
-    let tables = fs::read_to_string(Path::new(ROOT).join("docs/faults.md")).unwrap();
+    // A test of `lock-lab` checks that the table of this page is complete.
+    let tables = fs::read_to_string(Path::new(ROOT).join("benches/faults.md")).unwrap();
     for (index, argument) in arguments.iter().enumerate() {
         let exists = if argument.starts_with('-') {
             help.output.split_whitespace().any(|word| word == *argument)

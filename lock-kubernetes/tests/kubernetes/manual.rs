@@ -9,8 +9,7 @@ use crate::fixture::{LONG, Namespace, SHARED, renew};
 
 #[tokio::test]
 async fn the_server_takes_the_manifests_and_their_role_suffices_for_one_name_only() {
-    let page =
-        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/stores/kubernetes.md")).unwrap();
+    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/stores/kubernetes.md")).unwrap();
     let blocks = page.split("```yaml\n").skip(1).map(|block| block.split_once("```").unwrap().0);
     let namespace = Namespace { cluster: &SHARED, name: "shop".to_owned() };
     SHARED.call("POST", "/api/v1/namespaces", Some(&json!({ "metadata": { "name": "shop" } }))).unwrap();

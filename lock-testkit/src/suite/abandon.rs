@@ -88,7 +88,7 @@ pub(super) fn trials(suite: &mut Suite) {
         let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
         let held = hold(fixture, &*ours, &key("still")).await?;
         let (still, stop) = (claim(fixture, &held.claim.key, long(fixture)), Stop::new());
-        let reports = format!("the wait for `{}` is reported to the driver", still.key);
+        let reports = format!("the wait for `{}` is reported to Locks", still.key);
         // The wait is not polled after this, and is dropped only at the end of the trial.
         let mut wait = pin!(theirs.acquire(&still, &stop));
         tokio::select! {

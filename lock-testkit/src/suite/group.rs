@@ -188,7 +188,7 @@ async fn force_release_ends_all_holds_and_none_returns(fixture: &dyn Fixture, mo
     release_held(&*clients[1], &next).await
 }
 
-/// Through the driver, so it also applies to a store whose entries end with a session.
+/// Through `Locks`, so it also applies to a store whose entries end with a session.
 async fn guards_of_one_process_hold_together_and_end_alone(fixture: &dyn Fixture, mode: Mode) -> Result<()> {
     let (locks, others, key) = (locks(fixture).await, fixture.connect().await, key("guards"));
     let lock = locks.lock(&key)?.with_mode(mode).with_lease(Lease::renewed(long(fixture)));

@@ -33,7 +33,7 @@ pub(super) fn trials(suite: &mut Suite) {
         let (ttl, longer) = (steady(fixture), steady(fixture) + short(fixture));
         let held = take(&*ours, &claim(fixture, &key("longer"), ttl)).await?;
         for last_ttl in [longer, ttl] {
-            // The driver repeats a last renewal after a lost reply, with the time that is left.
+            // `Locks` repeats a last renewal after a lost reply, with the time that is left.
             let renewal = renew_last(&*ours, &held, last_ttl).await?;
             let step = format!("ttl of the last renewal of `{}`", held.claim.key);
             expect_so(step, renewal.ttl >= last_ttl, format!("at least {last_ttl:?}"), renewal.ttl);
@@ -42,7 +42,7 @@ pub(super) fn trials(suite: &mut Suite) {
         hold_after(fixture, &*theirs, &held.claim.key, renewal.sent_at, renewal.ttl).await
     });
 
-    // The driver does this if the reply to the last renewal was lost and the delay has passed meanwhile.
+    // `Locks` does this if the reply to the last renewal was lost and the delay has passed meanwhile.
     suite.when(outlives_client, "last_renewal::the_grant_can_still_be_released", async |fixture| {
         let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
         let held = hold(fixture, &*ours, &key("early")).await?;
@@ -75,7 +75,7 @@ pub(super) fn trials(suite: &mut Suite) {
         },
     );
 
-    // If the store cannot keep the lock, the driver does.
+    // If the store cannot keep the lock, `Locks` does.
     suite.always("last_renewal::a_delayed_release_frees_the_lock_after_the_delay", async |fixture| {
         let (locks, others) = (locks(fixture).await, fixture.connect().await);
         let guard = locks.lock(key("later"))?.with_lease(Lease::renewed(long(fixture))).acquire().await?;

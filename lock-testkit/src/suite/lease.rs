@@ -34,7 +34,7 @@ pub(super) fn trials(suite: &mut Suite) {
         Ok(())
     });
 
-    // The driver allows for drift, so a minimum of 3 ms would leave no time to hold the lock. A busy machine may delay
+    // `Locks` allows for drift, so a minimum of 3 ms would leave no time to hold the lock. A busy machine may delay
     // some grants, but not all of them.
     suite.always("lease::the_shortest_ttl_can_be_held", async |fixture| {
         let locks = locks(fixture).await;
@@ -106,7 +106,7 @@ pub(super) fn trials(suite: &mut Suite) {
         release_guard(guard).await
     });
 
-    // The driver shortens a lease locally: the deadline moves at once, and the driver releases the lock when it passes.
+    // `Locks` shortens a lease locally: the deadline moves at once, and `Locks` releases the lock when it passes.
     suite.when(entry, "lease::a_shortened_one_ends_early_and_is_released", async |fixture| {
         let (locks, others) = (locks(fixture).await, fixture.connect().await);
         let guard = take(&locks, &key("shorten"), Lease::fixed(long(fixture))).await?;
@@ -170,7 +170,7 @@ pub(super) fn trials(suite: &mut Suite) {
         release_held(&*others, &next).await
     });
 
-    // Without an owner check, the driver sends the former holder's release, and the store releases the new holder's
+    // Without an owner check, `Locks` sends the former holder's release, and the store releases the new holder's
     // lock.
     suite.when(!checked_release && entry, "lease::unchecked_an_old_guard_frees_the_new_holder", async |fixture| {
         let (locks, others) = (locks(fixture).await, fixture.connect().await);
@@ -215,7 +215,7 @@ pub(super) fn trials(suite: &mut Suite) {
         let locks = Locks::with_options(fixture.connect().await, options);
         let guard = locks.lock(key("max"))?.acquire().await?;
         expect_loss(&guard, MARGIN, LossReason::MaxHold).await;
-        // This is long before the end of the ttl. So the driver has released the lock, although the guard still exists.
+        // This is long before the end of the ttl. So `Locks` has released the lock, although the guard still exists.
         hold_soon(fixture, &*others, guard.key(), MARGIN).await.map(drop)
     });
 
@@ -262,7 +262,7 @@ pub(super) fn trials(suite: &mut Suite) {
 }
 
 async fn take(locks: &Locks, key: &LockKey, lease: Lease) -> Result<LockGuard> {
-    // If the machine stalls for a whole lease, the grant arrives too late, and the driver tries again.
+    // If the machine stalls for a whole lease, the grant arrives too late, and `Locks` tries again.
     locks.lock(key)?.with_lease(lease).acquire_within(TEST_LIMIT).await
 }
 

@@ -176,7 +176,7 @@ async fn take_by_force(fixture: &dyn Fixture, client: &dyn Backend, key: &LockKe
     client.try_acquire(&claim(fixture, key, long(fixture))).await
 }
 
-/// A store may answer the loser of a race with a transient error, after which the driver would try again.
+/// A store may answer the loser of a race with a transient error, after which `Locks` would try again.
 fn unless_in_conflict(answer: Result<Option<Grant>>) -> Result<Option<Grant>> {
     answer.or_else(|error| if error.kind() == ErrorKind::Unavailable { Ok(None) } else { Err(error) })
 }

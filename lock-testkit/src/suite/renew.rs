@@ -128,7 +128,7 @@ pub(super) fn trials(suite: &mut Suite) {
         release_held(&*ours, &outer).await
     });
 
-    // The driver relies on the answer. So the answer may be less than requested, but never more than the store gave.
+    // `Locks` relies on the answer. So the answer may be less than requested, but never more than the store gave.
     suite.when(entry, "renew::the_answer_is_what_the_store_gave", async |fixture| {
         let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
         for ttl in [long(fixture), Duration::from_secs(86_400), Lease::MAX_TTL] {
@@ -186,7 +186,7 @@ pub(super) fn trials(suite: &mut Suite) {
         Ok(())
     });
 
-    // The contract allows this many grants in one call, although the driver sends at most 256. The grants differ,
+    // The contract allows this many grants in one call, although `Locks` sends at most 256. The grants differ,
     // because conditional writes to one record would conflict. Only the quick tier of our own backends repeats one.
     // Most are released at once, because each held lock may need a connection.
     suite.always("renew::the_largest_batch_of_the_driver_is_renewed", async move |fixture| {
@@ -206,7 +206,7 @@ pub(super) fn trials(suite: &mut Suite) {
         Ok(())
     });
 
-    // Re-entrant: the driver renews all holds of a lock in one batch, and each hold must get its own renewal.
+    // Re-entrant: `Locks` renews all holds of a lock in one batch, and each hold must get its own renewal.
     suite.when(reentrant && entry, "renew::two_holds_of_a_lock_in_one_batch_live_on", async |fixture| {
         let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
         let play = async |ends_first: usize| -> Result<()> {

@@ -50,7 +50,7 @@ pub(super) fn store_ttl(fixture: &dyn Fixture, ttl: Duration) -> Duration {
     Duration::from_nanos(u64::try_from(nanos).expect("a trial's ttl is far below 500 years"))
 }
 
-/// Until when a holder may act. This deliberately repeats the driver's rule.
+/// Until when a holder may act. This deliberately repeats lock-core's rule.
 pub(super) fn deadline(sent_at: Moment, ttl: Duration) -> Moment {
     let safe = ttl.saturating_sub(ttl / 100 + Duration::from_millis(2));
     sent_at.saturating_add(Duration::from_millis(u64::try_from(safe.as_millis()).unwrap_or(u64::MAX)))
@@ -232,7 +232,7 @@ impl Waiter {
             async move { client.acquire(&claim, &stop).await }
         });
         let waiter = Self { claim, stop, wait };
-        let reports = format!("the wait for `{}` is reported to the driver", waiter.claim.key);
+        let reports = format!("the wait for `{}` is reported to Locks", waiter.claim.key);
         eventually(&reports, async || waiter.stop.is_waiting()).await;
         waiter.assert_waiting();
         waiter

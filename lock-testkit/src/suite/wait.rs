@@ -202,7 +202,7 @@ pub(super) fn trials(suite: &mut Suite) {
         release_held(&*client, &grant).await
     });
 
-    // The reply to a wait was lost, and the driver waits again with the same claim.
+    // The reply to a wait was lost, and `Locks` waits again with the same claim.
     suite.when(idempotent, "wait::the_same_claim_again_finds_its_own_grant", async |fixture| {
         let client = fixture.connect().await;
         let held = hold(fixture, &*client, &key("wait-again")).await?;

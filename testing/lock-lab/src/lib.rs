@@ -18,7 +18,7 @@
 //! | [`contender`] | the processes that use the locks |
 //! | [`driver`] | runs a lock that is not ours, in a program of its own |
 //! | [`verdict`] | what to fix in such a lock |
-//! | [`faults_page`] | the generated table of `docs/faults.md` |
+//! | [`faults_page`] | the generated tables of `benches/faults.md` and `docs/faults.md` |
 
 pub mod contender;
 pub mod driver;

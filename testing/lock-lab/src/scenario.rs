@@ -49,7 +49,7 @@ use crate::transcript::Transcript;
 
 /// A fault, and its expected effect on each strategy.
 pub struct Scenario {
-    /// The number in the catalogue of `docs/faults.md`. `+f` means that the resource checks fencing tokens.
+    /// The number in the catalogue of `benches/faults.md`. `+f` means that the resource checks fencing tokens.
     pub id: &'static str,
     /// The fault in two to five words. It completes the sentence "what breaks it: ...".
     pub name: &'static str,
@@ -80,8 +80,10 @@ impl fmt::Debug for Scenario {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "these are all possible expectations")]
 pub enum Expected {
-    /// The lock breaks: the run shows one of the scenario's anomalies, or a figure above its limit.
+    /// The lock breaks: the run shows one of the scenario's anomalies, and data can be damaged.
     Breaks(&'static str),
+    /// Only time is lost: the run shows a stuck lock, a late waiter, or a figure above its limit.
+    Stuck(&'static str),
     /// The lock holds: the run shows no anomaly that counts, and no figure above its limit. Two holders within their
     /// leases always count.
     Holds(&'static str),
@@ -94,13 +96,27 @@ pub enum Expected {
 }
 
 impl Expected {
+    /// The effect in a word.
+    #[must_use]
+    pub const fn in_words(self) -> &'static str {
+        match self {
+            Self::Breaks(_) => "breaks",
+            Self::Stuck(_) => "stuck",
+            Self::Holds(_) => "holds",
+            Self::Overlaps(_) => "overlaps",
+            Self::CannotApply(_) | Self::Nothing => "-",
+        }
+    }
+
     /// The reason.
     #[must_use]
     pub const fn reason(self) -> &'static str {
         match self {
-            Self::Breaks(because) | Self::Holds(because) | Self::Overlaps(because) | Self::CannotApply(because) => {
-                because
-            }
+            Self::Breaks(because)
+            | Self::Stuck(because)
+            | Self::Holds(because)
+            | Self::Overlaps(because)
+            | Self::CannotApply(because) => because,
             Self::Nothing => "nothing is expected of a driver, so this is only what was observed",
         }
     }
@@ -108,12 +124,7 @@ impl Expected {
 
 impl fmt::Display for Expected {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Breaks(_) => "breaks",
-            Self::Holds(_) => "holds",
-            Self::Overlaps(_) => "overlaps",
-            Self::CannotApply(_) | Self::Nothing => "-",
-        })
+        f.write_str(self.in_words())
     }
 }
 
@@ -231,6 +242,9 @@ impl Outcome {
     pub fn is_as_documented(&self) -> bool {
         if self.expected == Expected::Nothing {
             return !matches!(self.observed, Observed::Inconclusive(_));
+        }
+        if let (Expected::Stuck(_), Observed::Breaks) = (self.expected, &self.observed) {
+            return self.damage() == Some(Damage::Stuck);
         }
         matches!(
             (self.expected, &self.observed),
@@ -410,6 +424,8 @@ mod tests {
         for (expected, observed, documented) in [
             (Expected::Breaks(""), Observed::Breaks, true),
             (Expected::Breaks(""), Observed::Holds, false),
+            (Expected::Stuck(""), Observed::Breaks, true),
+            (Expected::Stuck(""), Observed::Holds, false),
             (Expected::Holds(""), Observed::Holds, true),
             (Expected::Holds(""), Observed::Breaks, false),
             (Expected::Holds(""), Observed::BreaksOtherwise, false),
@@ -445,6 +461,7 @@ mod tests {
             Outcome { observed, seen, tolerated, ..Outcome::not_played(Expected::Breaks("")) }
         };
         assert_eq!(outcome(Observed::Breaks, &[]).damage(), Some(Damage::Unsafe));
+        assert!(!Outcome { expected: Expected::Stuck(""), ..outcome(Observed::Breaks, &[]) }.is_as_documented());
         assert_eq!(outcome(Observed::Breaks, &[Anomaly::LostUpdate]).damage(), Some(Damage::Stuck));
         assert_eq!(outcome(Observed::Holds, &[]).damage(), None);
     }

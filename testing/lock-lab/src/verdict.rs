@@ -156,7 +156,7 @@ fn is_fixable(scenario: &Scenario, store: Store) -> bool {
         Store::Postgres => Kind::PostgresLease,
         _ => Kind::Token,
     };
-    !matches!(scenario.expect(ours), Expected::Breaks(_))
+    !matches!(scenario.expect(ours), Expected::Breaks(_) | Expected::Stuck(_))
 }
 
 fn limit(id: &str, store: Store) -> Explanation {

@@ -48,20 +48,17 @@ mod on_kubernetes {
 #[test]
 fn the_manual_shows_the_documented_effects() {
     use lock_lab::faults_page::{self, Effect};
-    use lock_lab::scenario::{Expected, Observed};
 
     let effect = |scenario: &lock_lab::scenario::Scenario, strategy: Strategy| Effect {
         scenario: scenario.id,
         strategy: strategy.name(),
-        observed: match scenario.expect(strategy.kind()) {
-            Expected::Breaks(_) => Observed::Breaks,
-            Expected::Holds(_) => Observed::Holds,
-            Expected::Overlaps(_) => Observed::Overlaps,
-            Expected::CannotApply(_) | Expected::Nothing => Observed::NotPlayed,
-        },
+        word: scenario.expect(strategy.kind()).in_words(),
     };
     let effects = catalogue::all().flat_map(|scenario| ours::known().into_iter().map(|of| effect(scenario, of)));
-    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/faults.md")).unwrap();
-    let renewed = faults_page::renew(&page, &effects.collect::<Vec<_>>()).unwrap();
-    assert!(renewed == page, "the table of docs/faults.md is stale; run ./x faults --docs docs/faults.md");
+    let effects: Vec<_> = effects.collect();
+    for name in ["benches/faults.md", "docs/faults.md"] {
+        let page = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(name)).unwrap();
+        let renewed = faults_page::renew(&page, &effects).unwrap();
+        assert!(renewed == page, "the table of {name} is stale; run ./x faults --docs {name}");
+    }
 }

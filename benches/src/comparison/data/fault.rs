@@ -130,7 +130,7 @@ impl From<Cell> for FaultResult {
             scenario: scenario.id.to_owned(),
             strategy: strategy.name().to_owned(),
             expected: match outcome.expected {
-                Expected::Breaks(_) => Documented::Breaks,
+                Expected::Breaks(_) | Expected::Stuck(_) => Documented::Breaks,
                 Expected::Holds(_) | Expected::Overlaps(_) => Documented::Holds,
                 Expected::CannotApply(_) => Documented::NotApplicable,
                 Expected::Nothing => Documented::None,
@@ -157,7 +157,7 @@ impl From<Cell> for FaultResult {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Documented {
-    /// The lock breaks.
+    /// The lock breaks or is stuck.
     Breaks,
     /// The lock holds.
     Holds,
@@ -173,7 +173,7 @@ pub(crate) enum Documented {
 pub(crate) enum Effect {
     /// The lock broke, and damage was possible: two clients acted as holders, or a late write was accepted.
     Unsafe,
-    /// The lock broke, but only time was lost: it was stuck, or a waiter was late.
+    /// Only time was lost: the lock was stuck, or a waiter was late.
     Stuck,
     /// The lock held.
     Holds,

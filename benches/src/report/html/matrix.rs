@@ -64,8 +64,8 @@ fn summary(findings: &Findings<'_>) -> String {
     let (broke, cannot) = (count(FaultResult::broke), count(FaultResult::cannot_apply));
     let held = count(|cell| cell.observed == Effect::Holds && !cell.overlaps);
     format!(
-        "{} faults, played with real servers, processes and clocks. In {broke} plays the lock broke, and in {held} it \
-         held; {cannot} combinations cannot happen. Each cell opens its time line.",
+        "{} faults, played with real servers, processes and clocks. In {broke} plays the lock broke or was stuck, \
+         and in {held} it held; {cannot} combinations cannot happen. Each cell opens its time line.",
         capitalised(&in_words(run.scenarios.len()))
     )
 }

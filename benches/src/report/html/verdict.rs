@@ -84,6 +84,7 @@ fn breaks(findings: &Findings<'_>, strategy: &str) -> Markup {
         @for (at, info) in faults.iter().take(NAMED).enumerate() {
             @if at > 0 { ", " }
             (info.name) " " a href=(link_to(&info.id, strategy)) { (info.id) }
+            @if findings.was_only_stuck(&info.id, strategy) { " (only stuck)" }
             @if findings.is_surprise(&info.id, strategy) { " " strong { "not as documented" } }
         }
         @if faults.len() > NAMED { ", and " a href="#faults" { (faults.len() - NAMED) " more" } }

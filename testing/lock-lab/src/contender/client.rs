@@ -112,7 +112,7 @@ impl RemoteClient {
         }
     }
 
-    /// A claim that is passed to the backend without the driver.
+    /// A claim that is passed to the backend without `Locks`.
     pub(crate) fn claim(&self, lease: Lease) -> RemoteClaim {
         self.claim_for(lease, None)
     }
@@ -156,7 +156,7 @@ impl RemoteClient {
         })
     }
 
-    /// Writes without checking a guard. A claim that bypasses the driver has no guard.
+    /// Writes without checking a guard. A claim that bypasses `Locks` has no guard.
     pub(crate) async fn write_bare(&self, resource: &Resource, value: u64) -> Result<bool, Failure> {
         let client = self.name.clone();
         self.link

@@ -127,7 +127,7 @@ impl RemoteHold {
     }
 }
 
-/// A claim that is passed to the backend without the driver.
+/// A claim that is passed to the backend without `Locks`.
 #[derive(Clone)]
 pub(crate) struct RemoteClaim {
     link: Arc<Link>,

@@ -105,7 +105,7 @@ pub(crate) enum Command {
         resource: Resource,
         hold: String,
     },
-    /// Passes a claim to the backend without the driver, and keeps the claim.
+    /// Passes a claim to the backend without `Locks`, and keeps the claim.
     RawAcquire {
         client: String,
         spec: LockSpec,
@@ -169,7 +169,7 @@ pub(crate) struct Limits {
     pub(crate) are_default: bool,
     /// The session timeout of ZooKeeper.
     pub(crate) session: Duration,
-    /// How long an acquire retries while the store cannot be reached; the driver's default if none.
+    /// How long an acquire retries while the store cannot be reached; lock-core's default if none.
     pub(crate) unavailable_after: Option<Duration>,
     /// How many replicas must have confirmed a lock; no confirmation if none.
     pub(crate) replicas: Option<u32>,

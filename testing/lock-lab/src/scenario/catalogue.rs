@@ -110,7 +110,7 @@ mod tests {
                 for id in *ids {
                     let expected = find(id).unwrap().expect(strategy.kind());
                     let agrees = match expected {
-                        Expected::Breaks(_) => !promises(&guarantees),
+                        Expected::Breaks(_) | Expected::Stuck(_) => !promises(&guarantees),
                         Expected::Holds(_) | Expected::Overlaps(_) => promises(&guarantees),
                         Expected::CannotApply(_) | Expected::Nothing => true,
                     };

@@ -160,7 +160,7 @@ impl Texts {
                 title: "Many leases in one process",
                 method: "One thread holds leases with a ttl of 9 s, which are renewed every 3 s, and then releases all \
                          of them at once. Another task of this thread sleeps for 5 ms again and again. `lock-core` is \
-                         measured with a store that answers at once, so its figures are those of the driver alone. \
+                         measured with a store that answers at once, so its figures are those of lock-core alone. \
                          There is no floor.",
                 parameter: Some("leases"),
                 figures: &[

@@ -1,4 +1,4 @@
-//! Locks that are acquired through the driver, as in a normal program.
+//! Locks that are acquired through `Locks`, as in a normal program.
 
 use std::time::Duration;
 

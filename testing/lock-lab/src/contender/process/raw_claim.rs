@@ -1,4 +1,4 @@
-//! Claims that are passed to the backend without the driver: nothing renews them, and nothing tracks their loss.
+//! Claims that are passed to the backend without `Locks`: nothing renews them, and nothing tracks their loss.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::contender::protocol::{Answer, LockSpec};
 use crate::failure::Failure;
 use crate::mutex::lock;
 
-/// A claim that is passed to the backend without the driver.
+/// A claim that is passed to the backend without `Locks`.
 pub(super) struct RawClaim {
     backend: Arc<dyn Backend>,
     claim: Claim,
@@ -79,7 +79,7 @@ impl RawClaim {
             Ok(renewal) => {
                 let deadline = deadline(renewal.sent_at, renewal.ttl);
                 hold.renewed(deadline);
-                // Only the driver would notice that a renewal is late. This holder relies on the backend's answer.
+                // Only `Locks` would notice that a renewal is late. This holder relies on the backend's answer.
                 hold.affirmed(deadline);
                 Answer::Renewed { remaining: deadline.remaining() }
             }
@@ -116,7 +116,7 @@ impl RawClaim {
     }
 }
 
-/// The deadline by the driver's rule (`docs/safety.md`).
+/// The deadline by lock-core's rule (`docs/safety.md`).
 fn deadline(sent_at: Moment, ttl: Duration) -> Moment {
     let drift = ttl / 100 + Duration::from_millis(2);
     sent_at.saturating_add(ttl.saturating_sub(drift))

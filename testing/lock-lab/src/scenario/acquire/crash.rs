@@ -5,7 +5,7 @@ use lock_testkit::fault::{Request, When};
 use lock_testkit::history::Anomaly;
 
 use crate::failure::Failure;
-use crate::scenario::Expected::{Breaks, Holds};
+use crate::scenario::Expected::{Holds, Stuck};
 use crate::scenario::case::Case;
 use crate::scenario::requests::takes_the_lock;
 use crate::scenario::steps::warm_up;
@@ -28,7 +28,7 @@ pub(super) const CRASH: Scenario = Scenario {
     expected: &[
         (Kind::KUBERNETES, Holds("one write sets both the holder and its ttl, and the next client counts the ttl")),
         (Kind::LOCAL, Holds("one rename sets both the holder and the end of its lease")),
-        (Kind::STUCK_BY_A_CRASH, Breaks("only the second command sets a ttl, and the dead client never sends it")),
+        (Kind::STUCK_BY_A_CRASH, Stuck("only the second command sets a ttl, and the dead client never sends it")),
         (|kind| kind == Kind::GetSet, Holds("the entry contains its expiry time, and the next client reads it")),
         (Kind::ETCD, Holds("the key is created under a lease, and ends with it")),
         (Kind::ZOOKEEPER, Holds("the node is created as an ephemeral node of a session, and ends with the session")),
@@ -60,7 +60,7 @@ pub(super) const LOST_EXPIRE: Scenario = Scenario {
     steps: &[
         "A acquires the lock. Only naive-setnx-expire sends an EXPIRE for it, and the network delays that request.",
         "All of A's connections are cut, so the EXPIRE is lost. A cannot connect again.",
-        "A is killed before its driver can undo anything.",
+        "A is killed before Hasp can undo anything.",
         "Long after every lease has ended, a new client tries to acquire the lock.",
     ],
     breaks_by: &[Anomaly::Stuck],
@@ -69,7 +69,7 @@ pub(super) const LOST_EXPIRE: Scenario = Scenario {
     expected: &[
         (
             Kind::STUCK_BY_A_CRASH,
-            Breaks("the SETNX was applied, the EXPIRE was lost, and A died before its driver could undo the SETNX"),
+            Stuck("the SETNX was applied, the EXPIRE was lost, and A died before Hasp could undo the SETNX"),
         ),
         (|kind| kind == Kind::GetSet, Holds("the entry contains its expiry time, and the next client reads it")),
         (Kind::CONSENSUS, Holds("the lease or session existed before the entry, and the entry ends with it")),

@@ -27,7 +27,7 @@ pub(super) const SAME_OWNER: Scenario = Scenario {
     expected: &[
         (
             Kind::REENTRANT,
-            Breaks("an owner may acquire its lock again, so both get it; let the driver draw random 128-bit owner ids"),
+            Breaks("an owner may acquire its lock again, so both get it; let Hasp draw random 128-bit owner ids"),
         ),
         (Kind::ADVISORY, Holds("the lock belongs to a connection, and each acquisition has its own")),
         (Kind::ANY, Holds("the entry contains 128 random bits of the claim, and not the owner id")),

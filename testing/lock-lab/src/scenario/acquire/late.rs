@@ -7,7 +7,7 @@ use lock_testkit::history::Anomaly;
 use crate::contender::protocol::Answer;
 use crate::contender::setup::Setup;
 use crate::failure::Failure;
-use crate::scenario::Expected::{Breaks, Holds};
+use crate::scenario::Expected::{Holds, Stuck};
 use crate::scenario::case::Case;
 use crate::scenario::requests::takes_the_lock;
 use crate::scenario::steps::warm_up;
@@ -20,7 +20,7 @@ pub(super) const LATE_ACQUIRE: Scenario = Scenario {
     name: "acquire that arrives too late",
     title: "the acquire arrives after its client has given up",
     steps: &[
-        "Without Hasp's driver, which would clean up, A tries to acquire the lock. The network delays the request.",
+        "With the backend alone, which does not clean up, A tries to acquire the lock. The network delays the request.",
         "A gives up at its request timeout. The outcome is unknown to A, and A undoes nothing.",
         "The request arrives and takes the lock, although A no longer wants it. A is killed.",
         "Long after every lease has ended, a new client tries to acquire the lock.",
@@ -29,14 +29,14 @@ pub(super) const LATE_ACQUIRE: Scenario = Scenario {
     tolerated: &[],
     needs: &[need::SERVER],
     expected: &[
-        (Kind::STUCK_BY_A_CRASH, Breaks("the late SETNX creates an entry, and no client sends its EXPIRE")),
+        (Kind::STUCK_BY_A_CRASH, Stuck("the late SETNX creates an entry, and no client sends its EXPIRE")),
         (|kind| kind == Kind::GetSet, Holds("the late entry contains its expiry time, and ends then")),
         (
             Kind::CONSENSUS,
             Holds("the late entry ends with its lease or session, or is refused because that has already ended"),
         ),
         (Kind::ADVISORY, Holds("the late lock belongs to a connection that A has closed, and ends with it")),
-        (Kind::ANY, Holds("the late entry has a ttl, and ends with it (the driver would remove it earlier)")),
+        (Kind::ANY, Holds("the late entry has a ttl, and ends with it (Hasp would remove it earlier)")),
     ],
     play: |case| late_acquire(case).boxed(),
 };

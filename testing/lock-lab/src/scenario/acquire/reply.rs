@@ -8,7 +8,7 @@ use lock_testkit::history::Anomaly;
 use crate::contender::protocol::Answer;
 use crate::contender::setup::STEP_LIMIT;
 use crate::failure::Failure;
-use crate::scenario::Expected::{Breaks, CannotApply, Holds};
+use crate::scenario::Expected::{CannotApply, Holds, Stuck};
 use crate::scenario::case::Case;
 use crate::scenario::requests::{begins_the_lease, takes_the_lock};
 use crate::scenario::steps::{all_seen, warm_up};
@@ -33,9 +33,7 @@ pub(super) const LOST_REPLY: Scenario = Scenario {
         (Kind::ADVISORY, CannotApply("a lock whose reply is lost with its connection ends with this connection")),
         (
             |kind| !kind.guarantees().idempotent_acquire,
-            Breaks(
-                "the retry takes A's own entry for another client's, so A locks itself out (the driver undoes this)",
-            ),
+            Stuck("the retry takes A's own entry for another client's, so A locks itself out (Hasp undoes this)"),
         ),
         (Kind::ETCD, Holds("the retry finds the key of its own claim in the queue")),
         (Kind::ZOOKEEPER, Holds("the node's name contains the GUID of the claim, so the retry finds the node")),

@@ -14,7 +14,7 @@ use crate::contender::setup::Setup;
 use crate::deployment::Deployment;
 use crate::failure::Failure;
 use crate::lab::Clocked;
-use crate::scenario::Expected::{Breaks, Holds, Overlaps};
+use crate::scenario::Expected::{Breaks, Holds, Overlaps, Stuck};
 use crate::scenario::case::Case;
 use crate::scenario::{Scenario, need};
 use crate::strategy::kind::Kind;
@@ -106,7 +106,7 @@ pub(super) const BACK: Scenario = Scenario {
         (Kind::ADVISORY, Holds("the lock ends with its connection, whatever the time is")),
         (
             |kind| Kind::ONE_REDIS(kind) || Kind::POSTGRES(kind),
-            Breaks("the entry ends at a wall-clock time that is now four minutes further away, and stays until then"),
+            Stuck("the entry ends at a wall-clock time that is now four minutes further away, and stays until then"),
         ),
         (Kind::REDLOCKS, Holds("the other four servers are a majority")),
     ],

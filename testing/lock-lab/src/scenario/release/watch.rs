@@ -18,7 +18,7 @@ pub(super) const PINNED: Scenario = Scenario {
     name: "hand-over between WATCH and EXEC",
     title: "the key expires and changes hands between WATCH and EXEC",
     steps: &[
-        "Without Hasp's driver, A acquires the lock with a short lease, and releases it at once.",
+        "With the backend alone, A acquires the lock with a short lease, and releases it at once.",
         "WATCH and GET show that the lock is A's. The network delays MULTI, DEL and EXEC, and the lease ends.",
         "A sends the same release on another connection, and gets the answer \"not held\".",
         "The EXEC arrives and returns nil. A must not report this as \"released\".",

@@ -10,7 +10,7 @@ use crate::contender::Contender;
 use crate::contender::client::RemoteClient;
 use crate::contender::protocol::Answer;
 use crate::failure::Failure;
-use crate::scenario::Expected::{Breaks, Holds};
+use crate::scenario::Expected::{Breaks, Holds, Stuck};
 use crate::scenario::Scenario;
 use crate::scenario::case::Case;
 use crate::scenario::steps::{harmful_ttl, other_lock};
@@ -21,7 +21,7 @@ pub(super) const ANOTHERS: Scenario = Scenario {
     name: "renewal after a hand-over",
     title: "another client holds the lock when the renewal arrives",
     steps: &[
-        "Without Hasp's driver, A acquires the lock with a short lease. A is paused.",
+        "With the backend alone, A acquires the lock with a short lease. A is paused.",
         "The lease ends. B acquires the lock with a short lease, and never releases it.",
         "A resumes, and renews with a long ttl.",
         "B's lease ends, and a new client must get the lock.",
@@ -62,7 +62,7 @@ pub(super) const EXPIRED: Scenario = Scenario {
     steps: &[
         "A acquires the lock with a renewed lease, and an administrator removes the entry.",
         "A renewal must report the loss. B acquires the lock. A acts if its guard says \"held\".",
-        "Without Hasp's driver, A acquires the lock with a short lease. A is paused, and the lease ends.",
+        "With the backend alone, A acquires the lock with a short lease. A is paused, and the lease ends.",
         "A resumes, and renews with a long ttl. The renewal must neither recreate the entry nor report success.",
         "B tries to acquire the lock. Then A is killed, and a new client must get the lock.",
     ],
@@ -72,7 +72,7 @@ pub(super) const EXPIRED: Scenario = Scenario {
     expected: &[
         (
             |kind| kind == Kind::GetSet,
-            Breaks("an expired entry stays in Redis, and a renewal revives it; only the driver knows the deadline"),
+            Stuck("an expired entry stays in Redis, and a renewal revives it; only Hasp knows the deadline"),
         ),
         (Kind::ADVISORY, Holds("the renewal finds that its session has ended: `Lost`")),
         (Kind::NAIVE, Holds("EXPIRE and PEXPIRE return 0 for a missing key: `Lost`")),

@@ -18,7 +18,7 @@ pub(super) const EXTEND: Scenario = Scenario {
     name: "renewal by a minority",
     title: "a minority extends the lock, or a majority answers too late",
     steps: &[
-        "Without Hasp's driver, A acquires the lock with a short lease, and renews it with a long ttl.",
+        "With the backend alone, A acquires the lock with a short lease, and renews it with a long ttl.",
         "The renewal reaches two of five nodes. The lease ends on the other three, and B acquires the lock there.",
         "On another lock, all nodes renew in time. Their replies are delayed until that lease has ended too.",
         "B acquires the other lock as well. A acts on each renewal that was reported as successful.",

@@ -28,7 +28,7 @@ pub(super) const OUTLIVE: Scenario = Scenario {
     needs: &[],
     expected: &[(
         Kind::ANY,
-        Holds("the driver registers the renewal before A gets its guard, and removes it before the release"),
+        Holds("Hasp registers the renewal before A gets its guard, and removes it before the release"),
     )],
     play: |case| outlive(case).boxed(),
 };

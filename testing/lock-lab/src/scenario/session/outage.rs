@@ -29,7 +29,7 @@ pub(super) const OUTAGE: Scenario = Scenario {
     breaks_by: &[Anomaly::Stuck],
     tolerated: &[],
     needs: &[need::SERVER, need::SHARED_SESSION.or("no other lock keeps a lost one alive; S36 restarts the server")],
-    expected: &[(Kind::CONSENSUS, Holds("the driver repeats the release until the store answers, even after the ttl"))],
+    expected: &[(Kind::CONSENSUS, Holds("Hasp repeats the release until the store answers, even after the ttl"))],
     play: |case| outage(case).boxed(),
 };
 

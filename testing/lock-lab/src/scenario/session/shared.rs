@@ -21,7 +21,7 @@ pub(super) const ONE_LEASE: Scenario = Scenario {
     title: "two tasks of one client acquire the same lock in one session",
     steps: &[
         "Task 1 of A acquires locks 1 and 2 with renewed leases, so both belong to one lease or session of the store.",
-        "Task 2 of A also tries to acquire lock 1, without the driver's own queue. It must be refused.",
+        "Task 2 of A also tries to acquire lock 1, with the backend alone. It must be refused.",
         "Task 1 releases lock 1.",
         "B tries to acquire lock 2, which task 1 still holds.",
     ],

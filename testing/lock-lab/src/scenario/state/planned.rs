@@ -26,7 +26,7 @@ use crate::transcript::log_action_on_store;
 pub(super) const PLANNED: Scenario = Scenario {
     id: "S65",
     name: "planned failover",
-    title: "a planned failover by the store's own command",
+    title: "a lock is held before a planned failover",
     steps: &[
         "A acquires the lock with a long lease.",
         "The master is replaced: by SENTINEL FAILOVER, etcd's move-leader, or PostgreSQL's shutdown and promotion.",

@@ -12,7 +12,7 @@ use crate::contender::handles::PendingAcquire;
 use crate::contender::setup::STEP_LIMIT;
 use crate::failure::Failure;
 use crate::figure::Figure;
-use crate::scenario::Expected::{Breaks, Holds};
+use crate::scenario::Expected::{Holds, Stuck};
 use crate::scenario::case::Case;
 use crate::scenario::requests::{begins_to_wait, count, notifies};
 use crate::scenario::steps::is_notified;
@@ -41,8 +41,8 @@ pub(super) const HERD: Scenario = Scenario {
     tolerated: &[],
     needs: &[need::SERVER.or("the lab can count only the requests to a server")],
     expected: &[
-        (Kind::POLLING, Breaks("every waiter asks ten times a second, whatever happens")),
-        (Kind::PUSHED, Breaks("a message to a channel wakes every waiter: all of them try, and one gets the lock")),
+        (Kind::POLLING, Stuck("every waiter asks ten times a second, whatever happens")),
+        (Kind::PUSHED, Stuck("a message to a channel wakes every waiter: all of them try, and one gets the lock")),
         (
             |kind| kind == Kind::Fair,
             Holds("the release hands the lock over to the first waiter, and sends a message only to this one"),
