@@ -15,12 +15,6 @@ mod recipes {}
 #[doc = include_str!("sharing.md")]
 mod sharing {}
 
-#[doc = include_str!("redis-connections.md")]
-mod redis_connections {}
-
-#[doc = include_str!("operating.md")]
-mod operating {}
-
 #[doc = include_str!("troubleshooting.md")]
 mod troubleshooting {}
 
@@ -29,6 +23,9 @@ mod faults {}
 
 #[doc = include_str!("drivers.md")]
 mod drivers {}
+
+#[doc = include_str!("urls.md")]
+mod urls {}
 
 #[doc = include_str!("cli.md")]
 mod cli {}
@@ -42,9 +39,6 @@ mod monitoring {}
 #[doc = include_str!("safety.md")]
 mod safety {}
 
-#[doc = include_str!("migrating.md")]
-mod migrating {}
-
 #[doc = include_str!("stores/memory.md")]
 mod memory {}
 
@@ -55,13 +49,7 @@ mod local {}
 mod naive {}
 
 #[doc = include_str!("stores/redis.md")]
-mod redis_token {}
-
-#[doc = include_str!("stores/redis-reentrant.md")]
-mod redis_reentrant {}
-
-#[doc = include_str!("stores/redis-fair.md")]
-mod redis_fair {}
+mod redis {}
 
 #[doc = include_str!("stores/redlock.md")]
 mod redlock {}
@@ -78,9 +66,6 @@ mod postgres {}
 #[cfg(feature = "kubernetes")]
 #[doc = include_str!("stores/kubernetes.md")]
 mod kubernetes {}
-
-#[doc = include_str!("postgres-connections.md")]
-mod postgres_connections {}
 
 #[doc = include_str!("../testing/README.md")]
 mod testing {}

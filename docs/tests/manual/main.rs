@@ -6,6 +6,7 @@ mod code_blocks;
 #[cfg(feature = "kubernetes")]
 mod guarantees;
 mod links;
+mod recipes;
 mod repository;
 mod tables;
 mod urls;

@@ -9,23 +9,15 @@ use std::path::Path;
 #[test]
 fn each_page_has_all_options_of_its_strategy_with_their_defaults() {
     check_options("safety.md", "lock_core::Options", &lock_core::Options::new());
-    check_options("redis-connections.md", "lock_redis::ConnectionOptions", &lock_redis::ConnectionOptions::new());
+    check_options("stores/redis.md", "lock_redis::ConnectionOptions", &lock_redis::ConnectionOptions::new());
+    check_options("stores/redis.md", "lock_redis::TokenOptions", &lock_redis::TokenOptions::new());
+    check_options("stores/redis.md", "lock_redis::ReentrantOptions", &lock_redis::ReentrantOptions::new());
+    check_options("stores/redis.md", "lock_redis::FairOptions", &lock_redis::FairOptions::new());
     check_options("stores/local.md", "lock_local::Options", &lock_local::Options::new());
     check_options("stores/naive.md", "lock_naive::NaiveOptions", &lock_naive::NaiveOptions::new());
-    check_options("stores/redis.md", "lock_redis::TokenOptions", &lock_redis::TokenOptions::new());
-    check_options(
-        "stores/redis-reentrant.md",
-        "lock_redis::ReentrantOptions",
-        &lock_redis::ReentrantOptions::new(),
-    );
-    check_options("stores/redis-fair.md", "lock_redis::FairOptions", &lock_redis::FairOptions::new());
     check_options("stores/redlock.md", "lock_redlock::RedlockOptions", &lock_redlock::RedlockOptions::new());
     check_options("stores/etcd.md", "lock_etcd::EtcdOptions", &lock_etcd::EtcdOptions::new());
-    check_options(
-        "stores/zookeeper.md",
-        "lock_zookeeper::ZooKeeperOptions",
-        &lock_zookeeper::ZooKeeperOptions::new(),
-    );
+    check_options("stores/zookeeper.md", "lock_zookeeper::ZooKeeperOptions", &lock_zookeeper::ZooKeeperOptions::new());
     check_options("stores/postgres.md", "lock_postgres::LeaseOptions", &lock_postgres::LeaseOptions::new());
     #[cfg(feature = "kubernetes")]
     check_options(
@@ -74,7 +66,8 @@ fn the_page_of_hasp_has_all_exit_codes() {
 
 #[test]
 fn the_readme_repeats_the_measured_figures() {
-    let row = |workload, name: &str| table("../benches/figures.md", workload).into_iter().find(|row| row[0] == name).unwrap();
+    let row =
+        |workload, name: &str| table("../benches/figures.md", workload).into_iter().find(|row| row[0] == name).unwrap();
     let to_floor = |row: &[String]| format!("{} times", row[6].split(' ').next().unwrap());
     for shown in table("../README.md", "lock") {
         let (network, loopback) = (row("slow-network", &format!("{}, 1", shown[0])), row("uncontended", &shown[0]));
@@ -119,7 +112,8 @@ fn check_options(page: &str, name: &str, defaults: &dyn Debug) {
     let methods = listing.lines().filter(|line| !line.contains("deprecated"));
     let methods = methods.filter_map(|line| line.split_once(&format!("fn {name}::"))?.1.split('(').next());
     let setters: BTreeSet<_> = methods.filter(|method| method.starts_with("with")).collect();
-    let rows = table(page, "option");
+    // The page of Redis has a table for each type.
+    let rows = table(page, name.strip_prefix("lock_redis::").unwrap_or("option"));
     assert_eq!(rows.iter().map(|row| row[0].as_str()).collect::<BTreeSet<_>>(), setters, "{page}");
 
     let defaults = format!("{defaults:#?}");

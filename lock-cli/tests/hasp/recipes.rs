@@ -13,7 +13,7 @@ use crate::servers::local_store;
 
 /// The blocks of code from a heading of the recipes onwards.
 fn blocks(heading: &str) -> Vec<String> {
-    let page = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/recipes.md")).unwrap();
+    let page = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/shell-recipes.md")).unwrap();
     let blocks = page.split_once(&format!("# {heading}\n")).unwrap().1.split("```").skip(1).step_by(2);
     blocks.map(|block| block.split_once('\n').unwrap().1.trim_end().to_owned()).collect()
 }
@@ -91,8 +91,7 @@ fn each_recipe_works_in_a_strict_script_with_parallel_steps_and_ends_at_a_failin
 
     let headings = ["In one shell", "Each step in a new shell", "A leader with a standby", "Deploys and migrations"];
     let with_text = |text| blocks("cron").into_iter().find(|block| block.contains(text)).unwrap();
-    for recipe in headings.map(recipe).into_iter().chain([example_of_hold(), with_text("unlock"), with_text("--also")])
-    {
+    for recipe in headings.map(recipe).into_iter().chain([example_of_hold(), with_text("unlock")]) {
         let steps = Vec::from_iter(recipe.split_whitespace().filter_map(|word| word.strip_prefix("./")));
         for failing in steps.iter().map(Some).chain([None]) {
             let (directory, store) = local_store();

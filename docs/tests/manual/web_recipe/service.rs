@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use axum::extract::{Path, State};
 use axum::{Router, http::StatusCode, routing::post};
-use lock_core::{ErrorKind, Locks};
+use lock_any::{ErrorKind, Locks};
 use tokio::{net::TcpListener, sync::watch};
 
 #[derive(Clone)]
