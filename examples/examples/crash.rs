@@ -9,7 +9,7 @@ use std::error::Error;
 use std::time::{Duration, Instant};
 
 use lock_core::backend::Inspection;
-use lock_core::{Lease, LockKey, Locks, Options};
+use lock_core::{Lease, Locks, Options};
 use lock_redis::Token;
 use lock_testkit::{Process, RedisServer};
 use tokio::time::sleep;
@@ -64,7 +64,7 @@ async fn work(name: &str, url: &str) -> Result<(), Failure> {
 async fn until(store: &Locks, condition: impl Fn(&Inspection) -> bool) -> Result<Inspection, Failure> {
     let began = Instant::now();
     while began.elapsed() < Duration::from_secs(30) {
-        let lock = store.backend().inspect(&LockKey::new("orders/42")?).await?;
+        let lock = store.inspect("orders/42").await?;
         if condition(&lock) {
             return Ok(lock);
         }

@@ -16,7 +16,7 @@ use axum::Router;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::routing::post;
-use lock_core::{ErrorKind, LockKey, Locks};
+use lock_core::{ErrorKind, Locks};
 use lock_postgres::{FenceTransaction, Lease, LeaseOptions};
 use lock_testkit::PostgresServer;
 use sqlx::{Executor, PgPool};
@@ -84,11 +84,11 @@ async fn main() -> Result<(), Failure> {
 
     let late = tokio::spawn(request(first, 1));
     let operator = Lease::from_pool(&db, LeaseOptions::new()).await?;
-    let (operator, order) = (Locks::new(operator), LockKey::new("orders/1")?);
-    while !operator.backend().inspect(&order).await?.held {
+    let operator = Locks::new(operator);
+    while !operator.inspect("orders/1").await?.held {
         sleep(Duration::from_millis(5)).await;
     }
-    operator.backend().force_release(&order).await?;
+    operator.force_release("orders/1").await?;
     assert!(request(second, 1).await?.starts_with("HTTP/1.1 200"));
 
     // The provider completes the first payment, too. Its request still believes that it holds the lock.

@@ -54,7 +54,7 @@ pub async fn use_locks(locks: &Locks) -> lock_core::Result<()> {
     guard.release().await?;
 
     let guard = locks.lock("orders/43")?.acquire().await?;
-    locks.backend().force_release(guard.key()).await?;
+    locks.force_release(guard.key()).await?;
     assert_eq!(guard.lost().await, LossReason::NotHeld);
     Ok(())
 }

@@ -17,18 +17,17 @@ async fn main() -> Result<()> {
     let locks = Locks::with_options(Memory::new(), options);
     let guard = locks.lock("invoices/2026")?.acquire().await?;
 
-    let store = locks.backend();
-    for key in store.list("invoices/").await? {
-        let found = store.inspect(&key).await?;
+    for key in locks.list("invoices/").await? {
+        let found = locks.inspect(&key).await?;
         let (holder, left) = (found.label.as_deref().unwrap_or_default(), found.remaining.unwrap_or_default());
         println!("{key} is held by {holder}, whose lease lasts for another {left:.0?}");
         assert_eq!(holder, "billing-7 (pid 4711)");
         assert_eq!(found.fencing_token, guard.fencing_token());
     }
 
-    assert_eq!(store.force_release(guard.key()).await?, Release::Released);
+    assert_eq!(locks.force_release(guard.key()).await?, Release::Released);
     assert_eq!(guard.lost().await, LossReason::NotHeld);
-    assert_eq!(store.list("").await?, []);
+    assert_eq!(locks.list("").await?, []);
     println!("the lock was released by force, and its holder has noticed");
     Ok(())
 }

@@ -24,7 +24,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("two readers hold the prices together");
 
     let writing = tokio::spawn(async move { write.acquire_within(Duration::from_secs(60)).await });
-    let has_waiter = async || shop.backend().inspect(read.key()).await.is_ok_and(|seen| seen.waiters == Some(1));
+    let has_waiter = async || shop.inspect(read.key()).await.is_ok_and(|seen| seen.waiters == Some(1));
     eventually("the writer waits", has_waiter).await;
     assert!(read.try_acquire().await?.is_none());
     println!("a writer waits for them, and a third reader cannot overtake it");

@@ -25,7 +25,7 @@ fn main() -> Result<()> {
     let runtime = tokio::runtime::Runtime::new().expect("the runtime can be created");
     runtime.block_on(async {
         let locks = Locks::new(store);
-        assert_eq!(locks.backend().list("").await?, []);
+        assert_eq!(locks.list("").await?, []);
         assert!(locks.lock("orders/0")?.try_acquire().await?.is_some());
         println!("a hundred guards were dropped, and all their locks are free");
         Ok(())

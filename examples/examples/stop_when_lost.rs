@@ -44,6 +44,6 @@ async fn main() -> Result<()> {
 /// Frees the lock without asking its holder, as an operator may do.
 async fn force_release(locks: &Locks) -> Result<()> {
     let lock = locks.lock("report")?;
-    locks.backend().force_release(lock.key()).await?;
+    locks.force_release(lock.key()).await?;
     Ok(())
 }
