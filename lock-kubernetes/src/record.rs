@@ -1,4 +1,4 @@
-//! What a Lease says about its lock, and how each step changes it. This is format 1 of `docs/compatibility.md`.
+//! What a Lease says about its lock, and how each step changes it. This is format 1 of `DESIGN.md`.
 
 mod age;
 mod terms;

@@ -50,16 +50,16 @@ const NAME: &str = "naive-getset";
 /// # What breaks it
 ///
 /// - **S11**: a client whose clock is fast by more than the lease's remaining time acquires a lock that is still held.
+/// - **S12**: several clients find an expired stamp and send GETSET. Exactly one of them wins, but each loser has
+///   overwritten the stamp, and the last write stays. The winner's release then does not find its own stamp and deletes
+///   nothing. The lock stays locked until the loser's stamp has passed. A GETSET that arrives just after the release,
+///   and returns nil, has the same effect.
 /// - **S19**: between GET and DEL the lease can end and another client can acquire the lock. The DEL then deletes that
 ///   client's lock.
 /// - **S29**: the renewal does not check the owner, so it can overwrite another client's lock.
 ///
 /// # What leaves it stuck
 ///
-/// - **S12**: several clients find an expired stamp and send GETSET. Exactly one of them wins, but each loser has
-///   overwritten the stamp, and the last write stays. The winner's release then does not find its own stamp and deletes
-///   nothing. The lock stays locked until the loser's stamp has passed. A GETSET that arrives just after the release,
-///   and returns nil, has the same effect.
 /// - **S04**: a retry after a lost reply finds the client's own entry and treats it as another client's.
 ///
 /// If a holder dies, the lock is free when its stamp has passed. The key itself stays in Redis.

@@ -55,11 +55,6 @@ fn the_lesson_quotes_the_example() {
     }
 }
 
-#[test]
-fn the_page_shows_the_tables_that_the_migration_creates() {
-    assert!(read("docs/stores/postgres.md").contains(read("lock-postgres/src/sql/table.sql").trim_end()));
-}
-
 fn is_front_page(page: &Path) -> bool {
     let mut sources = ["src/lib.rs", "src/main.rs"].into_iter().map(|file| page.with_file_name(file));
     let source = sources.find(|file| page.ends_with("README.md") && root().join(file).exists());

@@ -1,4 +1,4 @@
-//! What `Locks` tells an operator: log events and metrics. `docs/monitoring.md` lists both.
+//! What `Locks` tells an operator: log events and metrics. `docs/monitoring.md` explains both.
 //!
 //! Owners are never logged. Keys and texts that may contain a key go through [`Reporter::key`] and
 //! [`Reporter::error`], which hide the key if the options say so.
