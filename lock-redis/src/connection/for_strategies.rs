@@ -50,8 +50,8 @@ impl Connection {
     }
 
     /// Lets the calls of each script share requests over this connection, if a test shows that one server has all keys
-    /// that begin with `prefix`. Returns whether [`batches`](field@ConnectionOptions::batches) are enabled. If the
-    /// server is too full or busy for the test, this returns true, and batches begin when a later test passes.
+    /// that begin with `prefix`. Returns whether [`batches`](field@crate::ConnectionOptions::batches) are enabled. If
+    /// the server is too full or busy for the test, this returns true, and batches begin when a later test passes.
     ///
     /// Each script then also runs as the body of a Lua function, once for each call of a batch. It must not change
     /// `KEYS` or `ARGV`. A call that fails there, or returns nil, is repeated alone, so that must be safe. If a script
@@ -106,7 +106,7 @@ impl Connection {
     }
 
     /// Runs scripts once on unused keys, to find missing permissions before the first lock. With
-    /// [`quick_start`](ConnectionOptions::quick_start) it only checks the server.
+    /// [`quick_start`](crate::ConnectionOptions::quick_start) it only checks the server.
     ///
     /// The test does not fail if the server is full. A missing permission for these keys fails it only with
     /// `is_prefixed`. Set that if the keys of all locks have the same prefix as these keys, because the permission is
