@@ -134,7 +134,8 @@ async fn hold(locks: &Locks, guard: LockGuard, max_hold: Option<Duration>, end: 
         watch.expires_within(grace).await;
         // Near the end of `--max-hold`, the lease runs out although no renewal has failed, and `lost` reports that. The
         // grace is doubled because the lock's own count began before `max_hold_ends` was calculated.
-        if max_hold_ends.is_some_and(|end| end.remaining() < grace * 2) {
+        if max_hold_ends.is_some_and(|at| at.remaining() < grace * 2) {
+            // Never finish, so that `guard.lost()` reports this case.
             std::future::pending::<()>().await;
         }
     };

@@ -160,7 +160,8 @@ impl Options {
     }
 
     /// Sets the runtime of the *keeper*, the task that renews leases. Default: the runtime of the first use. The
-    /// runtime must have timers enabled. Connect the backend there too.
+    /// runtime must have timers enabled. Connect the backend there too, and end it only after
+    /// [`Locks::shutdown`](crate::Locks::shutdown).
     ///
     /// For a program that may block all its workers, [`with_keeper_thread`](Self::with_keeper_thread) is simpler.
     #[must_use]

@@ -161,8 +161,9 @@ impl Record {
             // Only the grant that has created the Lease can lack its token.
             (None, None) if self.terms().is_some() => true,
             _ => {
-                now.lease_transitions == before.lease_transitions
-                    || now.acquire_time.is_some() && now.acquire_time == before.acquire_time
+                let has_same_transitions = now.lease_transitions == before.lease_transitions;
+                let has_same_acquire_time = now.acquire_time.is_some() && now.acquire_time == before.acquire_time;
+                has_same_transitions || has_same_acquire_time
             }
         };
         self.uid() == earlier.uid() && self.holder() == earlier.holder() && is_same
@@ -194,7 +195,8 @@ impl Record {
         seen.label =
             self.claim().and_then(|claim| self.holder()?.strip_suffix(claim)?.strip_suffix('_')).map(Into::into);
         seen.fencing_token = self.token();
-        seen.remaining = self.rest_of_ttl().filter(|_| clock_margin != Duration::MAX);
+        let trusts_no_clock = clock_margin == Duration::MAX;
+        seen.remaining = self.rest_of_ttl().filter(|_| !trusts_no_clock);
         seen
     }
 

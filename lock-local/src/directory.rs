@@ -85,7 +85,8 @@ impl Directory {
     pub(crate) fn create(&self, entry: &Entry, key: &str) -> Result<()> {
         let access = system::prepare(&self.path, self.is_private)?;
         let shard = entry.path.parent().unwrap_or(&self.path);
-        if step("examine", shard, || fs::symlink_metadata(shard))?.is_none() {
+        let shard_is_missing = step("examine", shard, || fs::symlink_metadata(shard))?.is_none();
+        if shard_is_missing {
             self.clean(&self.path, EXAMINED, is_draft);
             install(shard, &access, None)?;
         }
@@ -128,7 +129,7 @@ impl Directory {
 }
 
 /// Prepares a directory under another name and renames it to `target`, so that it appears with its permissions and its
-/// content. The rename fails if `target` has content.
+/// content. It also succeeds if another process was faster, and has installed `target` or removed the draft.
 fn install(target: &Path, access: &Access, content: Option<(&State, &Record)>) -> Result<()> {
     let draft = Entry { path: target.with_file_name(format!("{DRAFT}{:016x}", random())) };
     let attempt = || {
@@ -147,15 +148,15 @@ fn install(target: &Path, access: &Access, content: Option<(&State, &Record)>) -
         // Another process may have removed the draft.
         Ok(renamed.unwrap_or(false))
     };
-    let installed: Result<bool> = attempt();
-    if matches!(installed, Ok(true)) {
+    let was_renamed: Result<bool> = attempt();
+    if matches!(was_renamed, Ok(true)) {
         return Ok(());
     }
     let removed = match content {
         Some((state, _)) => draft.remove(state),
         None => step("remove", &draft.path, || fs::remove_dir(&draft.path)).map(drop),
     };
-    installed.and(removed)
+    was_renamed.and(removed)
 }
 
 /// Returns the paths in `parent` that have a `wanted` name, among its first `limit` names.

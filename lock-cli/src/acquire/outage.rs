@@ -16,13 +16,15 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Calls `acquire`, and repeats it during an outage, for about [`LONGEST_OUTAGE`], so that waiters do not pile up.
-/// `acquire` takes a timeout. A standby also repeats a first request that the store refuses.
+/// `acquire` takes a timeout. A *standby*, which has `--restart`, also repeats a first request that the store refuses.
 ///
 /// The option `unavailable_after` is not used, because it would also delay releases and the records of runs.
 pub(super) async fn retry<T>(is_standby: bool, acquire: impl AsyncFn(Option<Duration>) -> Result<T>) -> Result<T> {
+    // A waiter retries a refusal only after its requests have worked once. A standby must not end before that either.
+    let counts_as_having_worked = is_standby;
     loop {
         match acquire(None).await {
-            Err(error) if is_worth_retrying(&error, is_standby) => {
+            Err(error) if is_worth_retrying(&error, counts_as_having_worked) => {
                 let (problem, longest) = (for_users(&error), format_duration(LONGEST_OUTAGE));
                 let message = format!("{problem}; waiting for the store, and trying again for at least {longest}");
                 // A refusal may last until somebody acts, and there is no leader meanwhile.

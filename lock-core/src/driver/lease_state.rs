@@ -29,7 +29,7 @@ pub(crate) struct LeaseState {
     /// The longest ttl that was sent to the store. A renewal is never shorter, because a delayed shorter request could
     /// overwrite a newer one.
     pub(crate) longest: Duration,
-    renewed: bool,
+    auto_renews: bool,
     renew_at: Moment,
     /// The number of renewals, which is the id of the last one.
     renewals: u64,
@@ -178,7 +178,7 @@ impl LeaseState {
                 .map(|at| Cutoff { at, reason: LossReason::MaxHold }),
             ttl,
             longest: ttl,
-            renewed: grant.claim.lease.is_renewed(),
+            auto_renews: grant.claim.lease.is_renewed(),
             renew_at: grant.sent_at.saturating_add(given / 3),
             renewals: 0,
             renewing: false,
@@ -229,7 +229,7 @@ impl LeaseState {
         Some(match self.phase.loss()? {
             LossReason::Released => HoldEnd::Released,
             LossReason::ShutDown => HoldEnd::ShutDown,
-            LossReason::Expired if !self.renewed => HoldEnd::Expired,
+            LossReason::Expired if !self.auto_renews => HoldEnd::Expired,
             reason => HoldEnd::Lost(reason),
         })
     }
@@ -252,13 +252,13 @@ impl LeaseState {
             return end.min(now.saturating_add(STALL_TIMEOUT));
         }
         let late = self.renew_at.saturating_add(STALL_TIMEOUT);
-        if self.renewed && late > now { late.min(end) } else { end }
+        if self.auto_renews && late > now { late.min(end) } else { end }
     }
 
     /// Renews the lease from now on, even a fixed one, and even beyond `max_hold`. With `until`, the lease ends then,
     /// and the keeper releases the lock.
     pub(crate) fn keep(&mut self, until: Option<Moment>) {
-        self.renewed = true;
+        self.auto_renews = true;
         self.cutoff = until.map(|at| Cutoff { at, reason: LossReason::Released });
     }
 
@@ -307,8 +307,10 @@ impl LeaseState {
     /// While work still runs, this only starts the `grace` and returns `None`. The guard releases the lock when the
     /// work has stopped. If the work does not stop, the entry expires.
     pub(crate) fn take_loss(&mut self, has_sessions: bool, grace: Duration, now: Moment) -> Option<Cleanup> {
-        let reason = self.phase.loss().filter(|_| self.phase != Phase::Releasing(LossReason::Released))?;
-        if self.work.is_running() && !self.phase.is_over() && reason != LossReason::NotHeld && now < self.kept_until {
+        let was_released_by_holder = self.phase == Phase::Releasing(LossReason::Released);
+        let reason = self.phase.loss().filter(|_| !was_released_by_holder)?;
+        let store_keeps_entry = reason != LossReason::NotHeld && now < self.kept_until;
+        if self.work.is_running() && !self.phase.is_over() && store_keeps_entry {
             self.apply(Event::BeginGrace { until: now.saturating_add(grace) });
             return None;
         }
@@ -329,7 +331,7 @@ impl LeaseState {
     /// Whether a lost lease is renewed once more during its grace. A lease that has expired is not.
     fn renews_in_grace(&self, now: Moment) -> bool {
         let Phase::InGrace(reason, until) = self.phase else { return false };
-        self.renewed && reason != LossReason::Expired && self.renew_at.max(now) < until.min(self.kept_until)
+        self.auto_renews && reason != LossReason::Expired && self.renew_at.max(now) < until.min(self.kept_until)
     }
 
     pub(crate) fn is_renewing(&self) -> bool {
@@ -356,7 +358,7 @@ impl LeaseState {
         }
         let soon = now.saturating_add(early.of(self.ttl));
         let is_held = self.phase.loss().is_none();
-        let due = (is_held && self.has_pending_extension()) || (self.renewed && self.renew_at <= soon);
+        let due = (is_held && self.has_pending_extension()) || (self.auto_renews && self.renew_at <= soon);
         if (!is_held && !self.renews_in_grace(now)) || self.renewing || !due {
             return None;
         }
@@ -399,7 +401,10 @@ impl LeaseState {
         let mut cleanup = Cleanup::NotNeeded;
         match answer {
             _ if !is_held && self.work.is_running() => self.note_answer_in_grace(answer, now),
-            _ if !is_held => cleanup = self.clean_up(answer.is_ok() || self.deadline < self.kept_until),
+            _ if !is_held => {
+                let entry_outlives_lease = answer.is_ok() || self.deadline < self.kept_until;
+                cleanup = self.clean_up(entry_outlives_lease);
+            }
             Ok(renewal) if !is_current && renewal.sent_at < self.answered_at => self.apply_overtaken(renewal, now),
             Ok(renewal) => self.restart(*renewal, extended_ttl, now),
             Err(error) => {
@@ -464,7 +469,7 @@ impl LeaseState {
     /// A backend that violates the contract may have cut the newer ttl, but only after the newer request was sent. So a
     /// renewed lease is renewed at once, and a fixed lease counts the shorter ttl from that request.
     fn apply_overtaken(&mut self, overtaken: &Renewal, now: Moment) {
-        if self.renewed {
+        if self.auto_renews {
             self.renew_at = now;
         } else {
             self.deadline = self.deadline.min(lease::deadline(self.answered_at, overtaken.ttl));
@@ -480,7 +485,7 @@ impl LeaseState {
         let asked = lease::deadline(renewal.sent_at, self.ttl);
         let asked = match extended_ttl {
             Some(_) => asked,
-            None if self.renewed => asked.max(self.deadline),
+            None if self.auto_renews => asked.max(self.deadline),
             None => self.deadline,
         };
         self.note_renewal(renewal, now);
@@ -514,7 +519,7 @@ impl LeaseState {
             // Stay due during the renewal, so that a keeper that stalls meanwhile counts as late.
             Phase::Held | Phase::LeftToJobs if self.renewing => end.min(now.saturating_add(STALL_TIMEOUT)),
             Phase::Held | Phase::LeftToJobs if self.has_pending_extension() => end.min(now),
-            Phase::Held | Phase::LeftToJobs if self.renewed => end.min(self.renew_at),
+            Phase::Held | Phase::LeftToJobs if self.auto_renews => end.min(self.renew_at),
             Phase::Held | Phase::LeftToJobs => end,
         })
     }

@@ -136,7 +136,7 @@ impl EndpointClient {
             }
         };
         if failure.is_unidentified() {
-            parts.connection.mark_replaced();
+            parts.connection.mark_unusable();
         } else if failure.is_transport_error()
             && parts.secrets.as_ref().is_some_and(|secrets| login::has_certificates(&secrets.current()))
         {

@@ -79,7 +79,7 @@ impl Connection {
     /// Fails if an answer comes from another cluster. The connection is then replaced, because it would stay with that
     /// cluster after the address is corrected.
     pub(crate) fn check(&self, header: Option<&ResponseHeader>) -> Result<(), Failure> {
-        self.membership.check(header).inspect_err(|_| self.mark_replaced())
+        self.membership.check(header).inspect_err(|_| self.mark_unusable())
     }
 
     /// Proves with one small read that the connection leads to the leader of our cluster.
@@ -90,7 +90,7 @@ impl Connection {
     }
 
     /// Makes the next request open a new connection, unless the program provided the client.
-    pub(crate) fn mark_replaced(&self) {
+    pub(crate) fn mark_unusable(&self) {
         self.is_unusable.store(true, Ordering::Relaxed);
         self.mark_silent();
     }

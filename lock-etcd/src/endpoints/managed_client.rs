@@ -69,7 +69,7 @@ impl ManagedClient {
     pub(crate) fn disconnect(&self) {
         self.connecting.end();
         if let Some(connected) = self.connector.connected().remove(&runtime::Handle::current().id()) {
-            connected.parts.connection.mark_replaced();
+            connected.parts.connection.mark_unusable();
         }
     }
 }

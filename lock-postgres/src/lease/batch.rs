@@ -77,7 +77,7 @@ impl Batch {
         let running = self.collected.enter();
         match running.in_turn(bytes, |calls| calls.push(call.clone()), connections.reserve(), send).await? {
             Outcome::Alone(reserved) => connections.run_in(reserved, alone, values).await,
-            Outcome::Answered(Ok(answer)) => connections.run_unless(answer, alone, values).await,
+            Outcome::Answered(Ok(answer)) => connections.run_if_no_row(answer, alone, values).await,
             Outcome::Answered(Err(failure)) => Err(Failure::Shared(failure)),
         }
     }
@@ -108,7 +108,9 @@ async fn send(
     let answers = match answer {
         Err(failure) if failure.is_refusal() => {
             let is_repeated = matches!(failure, Failure::Repeated(_));
-            Ok(vec![Answer { sent_at: Moment::now(), rows: Vec::new(), is_repeated }; calls.len()])
+            // A call without a row is sent again alone, and so gets its own error.
+            let skipped = Answer { sent_at: Moment::now(), rows: Vec::new(), is_repeated };
+            Ok(vec![skipped; calls.len()])
         }
         answer => answer.and_then(|answer| divide(answer, &calls)),
     };

@@ -124,11 +124,11 @@ impl Connections {
         second: &Statement,
         values: &[Value<'_>],
     ) -> Result<Answer, Failure> {
-        self.run_unless(self.run(first, values).await?, second, values).await
+        self.run_if_no_row(self.run(first, values).await?, second, values).await
     }
 
     /// Runs `second`, unless the answer to the `first` statement has a row.
-    pub(crate) async fn run_unless(
+    pub(crate) async fn run_if_no_row(
         &self,
         first: Answer,
         second: &Statement,

@@ -87,10 +87,13 @@ impl Attempt {
         let mode = if self.host.is_socket() { PgSslMode::Disable } else { security.mode };
         let has_ca = self.tls.as_ref().is_ok_and(|(login, _)| login.authority().is_some());
         let needs_channel_binding = security.channel_binding == ChannelBinding::Require;
+        let wants_tls = !matches!(mode, PgSslMode::Disable);
+        // The feature `tls` enables this one, too.
+        let we_have_tls = cfg!(feature = "tls-no-provider");
+        let sqlx_has_tls = sqlx_core::net::tls::available();
 
         // The program has turned TLS on in sqlx instead of in this crate.
-        if !cfg!(feature = "tls-no-provider") && sqlx_core::net::tls::available() && !matches!(mode, PgSslMode::Disable)
-        {
+        if wants_tls && sqlx_has_tls && !we_have_tls {
             if logs_warnings && (has_ca || needs_channel_binding) {
                 tracing::warn!(
                     "sqlx ignores `channel_binding`, and does not check `sslrootcert` as psql does; enable the feature \
@@ -100,9 +103,7 @@ impl Attempt {
             return self.leave_to_sqlx(mode, password, profile).await;
         }
         // With `prefer`, an sqlx without TLS would silently connect in plain text.
-        let loses_tls = cfg!(feature = "tls-no-provider")
-            && !sqlx_core::net::tls::available()
-            && !matches!(mode, PgSslMode::Disable);
+        let loses_tls = wants_tls && we_have_tls && !sqlx_has_tls;
         match self.with_mode(mode, self.config(password, profile)).await {
             Ok(mut connection) => {
                 connection.set_listens(profile.listens);

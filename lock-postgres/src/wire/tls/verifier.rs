@@ -63,8 +63,9 @@ impl ServerCertVerifier for Verifier {
             }
         }
         if checks_name && let Err(refusal) = verify_server_name(&parsed, name) {
+            // The certificate may name the address that we have connected to instead, which libpq calls `hostaddr`.
             let target = ServerName::try_from(&*self.host.target);
-            let names_hostaddr = target.is_ok_and(|target| verify_server_name(&parsed, &target).is_ok());
+            let matches_target = target.is_ok_and(|target| verify_server_name(&parsed, &target).is_ok());
             // rustls has not checked a legacy name against the CAs' name constraints, so no CA may have any.
             let has_legacy_name = matches!(self.trust, Trust::Named { .. })
                 && fields.is_some_and(|fields| {
@@ -72,7 +73,7 @@ impl ServerCertVerifier for Verifier {
                 })
                 && ca_certificates.iter().all(may_sign_any_name)
                 && intermediates.iter().all(may_sign_any_name);
-            if !names_hostaddr && !has_legacy_name {
+            if !matches_target && !has_legacy_name {
                 return Err(refusal);
             }
         }

@@ -76,6 +76,7 @@ impl Attempts {
             if let Ok(Ok(failure)) = timeout(wait, failure.wait_for(Option::is_some)).await {
                 return Err(failure.clone().expect("it was waited for"));
             }
+            // The attempt has succeeded, has ended without a report, or is taking too long. So look again.
         }
     }
 
@@ -129,7 +130,9 @@ impl Attempt {
     /// After its timeout, the task has `time_to_report` for its failure.
     fn is_running(&self, now: Moment, time_to_report: Duration) -> bool {
         let failure = &self.progress.failure;
-        now < self.until.saturating_add(time_to_report) && failure.has_changed().is_ok() && failure.borrow().is_none()
+        // The task owns the sender, and the channel reports an error once that is gone.
+        let task_is_alive = failure.has_changed().is_ok();
+        now < self.until.saturating_add(time_to_report) && task_is_alive && failure.borrow().is_none()
     }
 }
 
