@@ -151,7 +151,8 @@ impl EtcdOptions {
     /// The client's options with a connect timeout. The library divides the timeout among the addresses of a host name.
     /// Without a timeout, it keeps waiting for an address that does not answer.
     pub(crate) fn client_with_connect_timeout(&self) -> ConnectOptions {
-        // Only `Debug` shows whether the program has set a connect timeout. The empty user keeps the password out of it.
+        // Only `Debug` shows whether the program has set a connect timeout.
+        // The empty user keeps the password out of that text.
         let is_unset = format!("{:?}", self.client.clone().with_user("", "")).contains(" connect_timeout: None");
         let client = self.client.clone();
         if is_unset { client.with_connect_timeout(self.connect_limit.max(self.request_limit)) } else { client }

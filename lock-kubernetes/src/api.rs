@@ -118,7 +118,7 @@ impl Api {
         let is_about_lease = is_refusal && status_in(&answer.body).is_some();
         let is_anonymous = String::from_utf8_lossy(&answer.body).contains("system:anonymous");
         let is_etcd_full = problem.kind == ErrorKind::Rejected && answer.code.is_server_error();
-        if is_about_lease && !is_anonymous || is_etcd_full { Ok(()) } else { Err(problem) }
+        if (is_about_lease && !is_anonymous) || is_etcd_full { Ok(()) } else { Err(problem) }
     }
 
     async fn answers_reads(&self) -> bool {
@@ -224,7 +224,9 @@ impl Api {
         let mut answer = self.client.send(method.clone(), path, body).await?;
         let mut was_allowed = self.allowed.contains(&method, path);
         if self.needs_second_try(&answer).await? {
-            was_allowed = was_allowed || self.refusal(&answer).is_forbidden && self.has_lost_permissions().await?;
+            if !was_allowed && self.refusal(&answer).is_forbidden {
+                was_allowed = self.has_lost_permissions().await?;
+            }
             answer = self.client.send(method.clone(), path, body).await?;
         }
         if answer.code.is_success() || answer.is_missing() || answer.is_conflict() {

@@ -172,7 +172,9 @@ impl Record {
     /// Whether nobody has acquired, renewed or released the lock in between.
     pub(crate) fn has_write_of(&self, earlier: &Self) -> bool {
         let terms = self.stored_terms();
-        self.uid() == earlier.uid() && terms == earlier.stored_terms() && (terms.is_some() || self.spec == earlier.spec)
+        // Without our terms, only the spec shows a write.
+        let is_unwritten = terms == earlier.stored_terms() && (terms.is_some() || self.spec == earlier.spec);
+        self.uid() == earlier.uid() && is_unwritten
     }
 
     /// Whether the earlier holder is still there but has not written since, so any change comes from another program.

@@ -38,7 +38,8 @@ impl Votes {
     /// Whether the claim's vote on `node`, which has the number `round`, counts towards a majority.
     pub(crate) fn counts(&self, node: usize, round: u64) -> bool {
         let is_acquired = self.first_restored.is_none_or(|first| round < first);
-        !self.is_lost() && round >= self.won && (is_acquired || self.confirmed.get(&node) == Some(&round))
+        let is_restored = self.confirmed.get(&node) == Some(&round);
+        !self.is_lost() && round >= self.won && (is_acquired || is_restored)
     }
 
     /// Records that a vote with the number `round` is about to be restored. Returns false if the grant has ended. After

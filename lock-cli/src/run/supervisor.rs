@@ -446,7 +446,7 @@ impl Supervisor {
 
 /// Whether a standby keeps trying, so that there is a leader again. An outage or a refusal has lasted minutes.
 fn stands_again(failure: &Failure) -> bool {
-    failure.code == failure::LOST || failure.is_worth_retrying() && !failure.may_need_new_login()
+    failure.code == failure::LOST || (failure.is_worth_retrying() && !failure.may_need_new_login())
 }
 
 /// The exit code after a signal that came before the command.

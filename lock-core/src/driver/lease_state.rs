@@ -358,8 +358,9 @@ impl LeaseState {
         }
         let soon = now.saturating_add(early.of(self.ttl));
         let is_held = self.phase.loss().is_none();
-        let due = (is_held && self.has_pending_extension()) || (self.auto_renews && self.renew_at <= soon);
-        if (!is_held && !self.renews_in_grace(now)) || self.renewing || !due {
+        let is_due = (is_held && self.has_pending_extension()) || (self.auto_renews && self.renew_at <= soon);
+        let may_renew = is_held || self.renews_in_grace(now);
+        if !may_renew || self.renewing || !is_due {
             return None;
         }
         self.renewals += 1;

@@ -60,7 +60,8 @@ impl Origin {
     ) -> Result<T, Error> {
         outcome.inspect(|_| self.replacement.clear()).map_err(|problem| {
             let is_curable = self.latest().as_ref().is_some_and(|latest| {
-                latest.server != self.used.server || problem.is_about_credentials() && *latest != self.used
+                let may_have_new_login = problem.is_about_credentials() && *latest != self.used;
+                latest.server != self.used.server || may_have_new_login
             });
             let error = problem.into_error(operation, key);
             if !error.is_temporary() {

@@ -30,9 +30,9 @@ impl Background {
     pub(crate) fn ensure(&self, wanted: Option<&Handle>, work: impl FnOnce() -> BoxFuture<'static, ()>) {
         let runtime = wanted.cloned().unwrap_or_else(Handle::current);
         let mut running = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(running) = running.as_ref().filter(|running| !running.task.is_finished())
-            && (running.runtime == runtime.id() || (wanted.is_none() && !running.is_stalled()))
-        {
+        let may_stay =
+            |running: &Running| running.runtime == runtime.id() || (wanted.is_none() && !running.is_stalled());
+        if running.as_ref().is_some_and(|running| !running.task.is_finished() && may_stay(running)) {
             return;
         }
         let seen_at = Arc::new(Mutex::new(Moment::now()));

@@ -190,7 +190,8 @@ impl Subscription {
 
     fn is_stale(&self) -> bool {
         let age = || Moment::now().saturating_duration_since(self.since);
-        self.latest.has_changed().is_err() || (self.latest.borrow().is_none() && age() > FIRST_VALUE_TIMEOUT)
+        let sender_is_gone = self.latest.has_changed().is_err();
+        sender_is_gone || (self.latest.borrow().is_none() && age() > FIRST_VALUE_TIMEOUT)
     }
 }
 

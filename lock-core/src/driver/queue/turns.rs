@@ -39,7 +39,8 @@ impl SharedTurns {
             Mode::Permit { .. } if !is_outage => width,
             _ => 1,
         };
-        self.asking == 0 || (self.asking < width && self.smallest_with(mode).is_none_or(|size| entries < size))
+        let has_free_permit = || self.smallest_with(mode).is_none_or(|size| entries < size);
+        self.asking == 0 || (self.asking < width && has_free_permit())
     }
 
     pub(super) fn add(&mut self, mode: Mode, is_waiting: bool) {

@@ -89,10 +89,10 @@ impl Page {
         };
         let may_be_of_lock = |(field, value): &(Vec<u8>, Vec<u8>)| {
             let [field, value] = [field, value].map(|all| String::from_utf8_lossy(&all[..all.len().min(EXAMINED)]));
-            (is_count(&value) && may_be_owner(&field))
-                || field.strip_prefix(CLAIM).is_some_and(|id| id.len() == ID_DIGITS && is_hex(id))
-                || (field == "mode" && (value == "read" || value == "write"))
-                || has_owner_id(&value)
+            let counts_entries = is_count(&value) && may_be_owner(&field);
+            let is_our_claim = field.strip_prefix(CLAIM).is_some_and(|id| id.len() == ID_DIGITS && is_hex(id));
+            let is_mode_of_read_write_lock = field == "mode" && (value == "read" || value == "write");
+            counts_entries || is_our_claim || is_mode_of_read_write_lock || has_owner_id(&value)
         };
         !self.fields.is_empty() && !self.fields.iter().any(may_be_of_lock)
     }
