@@ -182,7 +182,7 @@ fn values(operation: &'static str, claim: &Claim, ttl: Duration) -> Result<(Stri
 fn explain(operation: &'static str, error: rusqlite::Error) -> Error {
     let (kind, effect) = match error.sqlite_error_code() {
         None if error == rusqlite::Error::QueryReturnedNoRows => (ErrorKind::Lost, Effect::None), // by RENEW
-        Some(ErrorCode::DatabaseBusy) => (ErrorKind::Unavailable, Effect::None),                  // `Locks` tries again
+        Some(ErrorCode::DatabaseBusy) => (ErrorKind::Unavailable, Effect::None), // then `Locks` tries again
         Some(ErrorCode::CannotOpen | ErrorCode::ReadOnly) => (ErrorKind::Rejected, Effect::None),
         _ => (ErrorKind::Backend, Effect::Unknown),
     };
