@@ -284,10 +284,10 @@ fn the_full_tier_sweeps_every_sound_strategy() {
 }
 
 #[test]
-fn another_system_gets_the_line_for_a_container_that_the_readme_has() {
+fn another_system_gets_the_line_for_a_container_that_the_manual_has() {
     let ended = Command::new(Path::new(ROOT).join("x")).env("OSTYPE", "darwin24").output().unwrap();
     let said = String::from_utf8(ended.stderr).unwrap();
     assert!(!ended.status.success() && said.starts_with("x: ./x needs Linux;") && said.lines().count() == 2, "{said}");
     let line = said.lines().last().unwrap();
-    assert!(line.starts_with("docker run ") && include_str!("../../README.md").contains(line), "{said}");
+    assert!(line.starts_with("docker run ") && include_str!("../../docs/compatibility.md").contains(line), "{said}");
 }
