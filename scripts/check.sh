@@ -2,9 +2,7 @@
 # `./x check`: everything except the tests.
 
 check() {
-    step "formatting" cargo fmt --all --check
-    step "lints of scripts" shellcheck x scripts/*.sh benches/tests/{path/cargo,bench/drivers/lock.sh} \
-        testing/compat/*.sh docs/rustdoc .ci/run
+    check_text
     lint
     step "docs" in_lint_folder build_docs
     step "dependency directions" dependency_directions
@@ -26,6 +24,13 @@ check() {
     step "list the public API" list_api
     step "released API is kept" keeps_released_api
     step "docs/api is up to date" compare_api
+}
+
+# The checks that build nothing.
+check_text() {
+    step "formatting" cargo fmt --all --check
+    step "lints of scripts" shellcheck x scripts/*.sh benches/tests/{path/cargo,bench/drivers/lock.sh} \
+        testing/compat/*.sh docs/rustdoc .ci/run
 }
 
 lint() {

@@ -83,13 +83,17 @@ impl Machine {
         x.args(arguments).stdin(Stdio::null()).env_clear().env("PATH", self.folder.path());
         x.env("CARGO_TARGET_DIR", self.file("target")).env("MESSAGES", &self.messages);
         x.env("HASP_PROGRAM_SECONDS", self.seconds.to_string());
-        let output = x.env("LOCK_BENCH", env!("CARGO_BIN_EXE_lock-bench")).output().unwrap();
-        let [stdout, stderr] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
-        Ended { code: output.status.code().unwrap(), stdout, stderr }
+        Ended::of(x.env("LOCK_BENCH", env!("CARGO_BIN_EXE_lock-bench")))
     }
 }
 
 impl Ended {
+    fn of(command: &mut Command) -> Self {
+        let output = command.output().unwrap();
+        let [stdout, stderr] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
+        Self { code: output.status.code().unwrap(), stdout, stderr }
+    }
+
     /// The packages that `x` tried to install.
     fn packages(&self) -> &str {
         let line = self.stderr.lines().find_map(|line| line.strip_prefix("Installing with sudo apt-get: "));
@@ -272,6 +276,42 @@ fn tests_that_compute_run_before_those_that_wait() {
     let mut calls: Vec<_> = log.lines().collect();
     calls[..2].sort_unstable();
     assert_eq!(calls, ["servers scale:: --skip=full::", "units --skip=full::", "servers --skip=scale:: --skip=full::"]);
+}
+
+/// Runs `.ci/run` with an `x` that prints its arguments. `x` and `cargo` are the rest of these programs.
+fn ci(stage: &[&str], x: &str, cargo: &str) -> Ended {
+    let machine = Machine::with(&["nice"]);
+    fs::create_dir(machine.file(".ci")).unwrap();
+    for name in [".ci/run", "scripts", "Cargo.toml"] {
+        symlink(Path::new(ROOT).join(name), machine.file(name)).unwrap();
+    }
+    fs::remove_file(machine.file("cargo")).unwrap();
+    machine.script("cargo", &format!("[ $1 != --version ] || echo cargo 99.0.0\n{cargo}"));
+    machine.script("shellcheck", "true");
+    machine.script("x", &format!("echo \"x $*\"\n{x}"));
+    Ended::of(Command::new(machine.file(".ci/run")).args(stage).env_clear().env("PATH", machine.folder.path()))
+}
+
+#[test]
+fn ci_runs_all_stages_or_those_from_a_named_one() {
+    let commands = |stage| {
+        let run = ci(stage, "", "");
+        assert!(run.code == 0 && run.stdout.starts_with("formatting"), "{}{}", run.stdout, run.stderr);
+        let commands = run.stdout.lines().filter_map(|line| line.strip_prefix("x ")?.split(' ').next());
+        Vec::from_iter(commands).join(" ")
+    };
+    assert_eq!(commands(&[]), "test setup test test check compat interop");
+    assert_eq!(commands(&["check"]), "check compat interop");
+    assert_eq!(ci(&["lint"], "", "").code, 64);
+}
+
+#[test]
+fn ci_stops_for_the_formatting_at_once_and_for_a_lint_during_the_tests() {
+    let run = ci(&[], "", "[ $1 != fmt ]");
+    assert!(run.code == 1 && !run.stdout.contains("x test"), "{}", run.stdout);
+    let endless = r#"[ "$2" != --tools ] || { sleep 600; echo has ended; }"#;
+    let run = ci(&[], endless, "[ $1 != clippy ] || { echo a lint; exit 1; }");
+    assert!(run.code == 1 && run.stdout.contains("a lint") && !run.stdout.contains("has ended"), "{}", run.stdout);
 }
 
 #[test]
