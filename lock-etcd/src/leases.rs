@@ -162,7 +162,8 @@ impl Leases {
             return Err(Failure::LeaseUnproven);
         }
         let kept_lease = Arc::clone(lease);
-        let answer = self.endpoints.keep_alive(lease.id, move |kept| kept_lease.note_keep_alive(kept)).await;
+        let note = move |kept| kept_lease.note_keep_alive(kept);
+        let answer = self.endpoints.window().keep_alive(|| self.endpoints.keep_alive(lease.id, note.clone())).await;
         if let Err(Failure::LeaseGone) = &answer {
             self.mark_lost(lease);
         }

@@ -296,11 +296,11 @@ impl Holders<'_> {
         let endpoints = &self.leases.endpoints;
         let bytes = items.iter().map(|item| item.state.key.len() + BYTES_PER_OPERATION).sum();
         let latest_deadline = items.iter().filter_map(|item| item.deadline).max();
-        let _room = endpoints.window().enter(bytes, latest_deadline).await?;
         // Comparisons alone would not do, because a member answers a transaction without reads from its own state.
         let read = |item: &BatchItem<'_>| TxnOp::get(&*item.state.key, Some(GetOptions::new().with_keys_only()));
-        let check = endpoints.read_txn(|| Txn::new().and_then(Vec::from_iter(items.iter().map(read))));
-        let (answer, proof) = await_proof(&self.lease, check).await?;
+        let txn = || Txn::new().and_then(Vec::from_iter(items.iter().map(read)));
+        let send = || await_proof(&self.lease, endpoints.read_txn(txn));
+        let (answer, proof) = endpoints.window().check(bytes, latest_deadline, send).await?;
         Ok((last_reads(&answer, items.len())?, proof))
     }
 }

@@ -23,6 +23,7 @@
 //! member then knows the real leader, and passes the keep-alive to that leader or a later one.
 
 use etcd_client::{Error as ClientError, GetOptions, ResponseHeader};
+use futures_util::TryFutureExt;
 use futures_util::future::join;
 use lock_core::Moment;
 use tokio::time::Instant;
@@ -82,11 +83,13 @@ async fn send_after_read(
     let began = Instant::now();
     // The client library opens the stream with a keep-alive of its own, and does not return that reply. The read goes
     // first, because it would wait for ever if that stream were the last one that the server allows.
-    let (mut read, opened) = join(kv.get(probe_key, count()), lease.keep_alive(id)).await;
+    let reading = kv.get(probe_key, count());
+    // Unlike the read, this reply needs no consensus, so it does not take a slow disk for a slow network.
+    let opening = lease.keep_alive(id).inspect_ok(|_| connection.cluster().window.note_round_trip(began));
+    let (mut read, opened) = join(reading, opening).await;
     let (mut sender, mut replies) = opened?;
     // Record the delay after this first round trip, so that the timeout grows early if the cluster is slow.
     connection.cluster().request_timeout.note_delay(began.elapsed());
-    connection.cluster().window.note_round_trip(began.elapsed());
     let mut reads = 1;
     loop {
         let reader = read?.header().map_or(NO_ID, ResponseHeader::member_id);

@@ -3,13 +3,24 @@
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use lock_core::backend::{Backend, Renew};
-use lock_core::{Error, ErrorKind, Moment, Release};
+use lock_core::backend::{Backend, Renew, Renewal};
+use lock_core::{Error, ErrorKind, Moment, Release, Result};
 use lock_etcd::Etcd;
-use lock_testkit::fault::{Direction, Request};
-use lock_testkit::support::{acquire, renewed_claim, soon};
+use lock_testkit::fault::{Direction, Proxy, Request};
+use lock_testkit::support::{TEST_LIMIT, acquire, renewed_claim, soon};
 
 use crate::fixture::{etcd, etcd_at, one, patient, proxy, renew, secs, url};
+
+const KEYS_PER_CHECK: usize = 128;
+
+/// With this prefix, the smallest window has room for one full check.
+async fn with_one_check_per_window(proxy: &Proxy) -> Etcd {
+    Etcd::connect_with([url(proxy)], patient().with_prefix("p".repeat(249) + "/")).await.unwrap()
+}
+
+fn errors_of_checks(answers: &[Result<Renewal>]) -> Vec<Option<ErrorKind>> {
+    answers.chunks(KEYS_PER_CHECK).map(|check| check[0].as_ref().err().map(Error::kind)).collect()
+}
 
 #[tokio::test]
 async fn a_renewal_names_its_key_once() {
@@ -24,18 +35,38 @@ async fn a_renewal_names_its_key_once() {
 }
 
 #[tokio::test]
+async fn late_replies_alone_make_no_check_wait() {
+    let cluster = one();
+    let proxy = proxy(&cluster);
+    let etcd = with_one_check_per_window(&proxy).await;
+    let held = acquire(&etcd, &renewed_claim("a", secs(600))).await;
+    let mut urgent = Renew::new(&held, held.ttl);
+    urgent.deadline = Some(Moment::now());
+    let batch = [urgent; 3 * KEYS_PER_CHECK];
+    let reply = proxy.when(Request::command("LeaseKeepAlive")).hold_reply();
+    let (answers, ()) = tokio::join!(etcd.renew(&batch), async {
+        reply.seen().await;
+        tokio::time::pause();
+        tokio::time::advance(TEST_LIMIT / 3).await;
+        tokio::time::resume();
+        reply.release();
+    });
+    assert_eq!(errors_of_checks(&answers), [None; 3]);
+}
+
+#[tokio::test]
 async fn checks_that_exceed_the_window_wait_and_are_not_sent_too_late() {
     let cluster = one();
     let proxy = proxy(&cluster);
-    // With this prefix, the window has room for one transaction.
-    let etcd = Etcd::connect_with([url(&proxy)], patient().with_prefix("p".repeat(250))).await.unwrap();
+    let etcd = with_one_check_per_window(&proxy).await;
     let held = acquire(&etcd, &renewed_claim("a", secs(600))).await;
+    let stuck = acquire(&etcd, &renewed_claim("b", secs(600))).await;
     proxy.set_delay(Direction::ToClient, Duration::from_millis(300));
-    let mut batch = [Renew::new(&held, held.ttl); 3 * 128];
-    batch[..2 * 128].iter_mut().for_each(|renew| renew.deadline = Some(Moment::now()));
-    let answers = etcd.renew(&batch).await;
-    let errors = Vec::from_iter(answers.chunks(128).map(|check| check[0].as_ref().err().map(Error::kind)));
-    assert_eq!(errors, [None, Some(ErrorKind::Unavailable), None]);
+    let _overdue = proxy.when(Request::command("Txn").with_part("p/b/")).hold_reply();
+    let renewals = [&held, &stuck, &held].map(|grant| [Renew::new(grant, grant.ttl); KEYS_PER_CHECK]);
+    let mut batch = renewals.concat();
+    batch[..2 * KEYS_PER_CHECK].iter_mut().for_each(|renew| renew.deadline = Some(Moment::now()));
+    assert_eq!(errors_of_checks(&soon(etcd.renew(&batch)).await), [None, Some(ErrorKind::Unavailable), None]);
 }
 
 #[tokio::test]
@@ -53,7 +84,8 @@ async fn a_release_takes_its_share_of_the_window() {
         reply.seen().await;
         let mut late = Renew::new(&second, second.ttl);
         late.deadline = Some(Moment::now());
-        assert_eq!(etcd.renew(&[late]).await.remove(0).unwrap_err().kind(), ErrorKind::Unavailable);
+        let _overdue = proxy.when(Request::command("Txn")).hold_reply();
+        assert_eq!(soon(etcd.renew(&[late])).await.remove(0).unwrap_err().kind(), ErrorKind::Unavailable);
         reply.release();
     });
     assert_eq!(released.unwrap(), Release::Released);
