@@ -35,6 +35,7 @@ use crate::batch::{Batch, Item};
 use crate::entry::Entry;
 use crate::error::{explain, too_late};
 use crate::held_tokens::{HeldToken, HeldTokens};
+use crate::latency::Speed;
 use crate::merge::{RefusalLog, Refusals};
 use crate::node::{Ballot, GrantId};
 use crate::nodes::Nodes;
@@ -54,6 +55,15 @@ pub(crate) struct Algorithm {
     pub(crate) nodes: Nodes,
     pub(crate) settings: Settings,
     tokens: HeldTokens,
+}
+
+/// Who runs a round that acquires a lock.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Caller {
+    Newcomer,
+    /// It tries again soon, so it gives up a split vote without waiting for a node that is down. Otherwise two waiters
+    /// would keep each other's votes until the node timeout.
+    Waiter,
 }
 
 /// The result of a round that acquires a lock.
@@ -77,7 +87,7 @@ impl Algorithm {
     }
 
     /// Runs one round to acquire the lock.
-    pub(crate) async fn acquire(&self, claim: &Claim, ttl: &Ttl, entry: &Arc<Entry>) -> Result<Outcome> {
+    pub(crate) async fn acquire(&self, claim: &Claim, ttl: &Ttl, entry: &Arc<Entry>, by: Caller) -> Result<Outcome> {
         let Self { nodes, settings, tokens } = self;
         let kept_token =
             if settings.fenced { fencing::token_to_keep(nodes, settings, tokens, claim, entry).await } else { None };
@@ -86,8 +96,11 @@ impl Algorithm {
         // Step 1: read the clock.
         let sent_at = Moment::now();
         let (node_timeout, valid_until) = (nodes.timeout_for(&settings.options, ttl.given), valid_until(ttl, sent_at));
-        let round =
+        let mut round =
             Round::new(RoundKind::Acquire, nodes.len(), sent_at.saturating_add(node_timeout), Some(valid_until));
+        if by == Caller::Waiter {
+            (0..nodes.len()).filter(|at| nodes[*at].speed() == Speed::Down).for_each(|at| round.doubt(at));
+        }
         let round = SharedRound::new(round);
 
         // Step 2: ask all nodes at the same time.
@@ -107,6 +120,7 @@ impl Algorithm {
 
         // Step 3: count the votes, until the missing ones cannot change the verdict.
         let tally = ask::ask(&round, &mut calls).await;
+        tally.silent.iter().for_each(|at| nodes[*at].latency.record_silence());
         let mut restoration = None;
         let outcome = match tally.verdict {
             Verdict::Won => {

@@ -23,7 +23,7 @@ pub(crate) enum Speed {
     Slow {
         needs: Duration,
     },
-    /// Its last call has failed, so no timeout is known to be enough.
+    /// Its last call has failed or is overdue, so no timeout is known to be enough.
     Down,
 }
 
@@ -40,6 +40,11 @@ impl Latency {
     pub(crate) fn record_call(&self, delay: Option<Duration>) {
         self.is_failing.store(delay.is_none(), Ordering::Relaxed);
         self.node_timeout.note_delay(delay.unwrap_or_default());
+    }
+
+    /// Records that a round has waited for the node in vain. The call itself may fail only much later.
+    pub(crate) fn record_silence(&self) {
+        self.is_failing.store(true, Ordering::Relaxed);
     }
 
     /// `grown` is the request timeout of the node's connection, if that has grown.

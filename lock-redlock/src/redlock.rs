@@ -11,7 +11,7 @@ use lock_core::backend::{
 use lock_core::{Advice, Effect, Error, ErrorKind, LockKey, Release, Remedy, Result};
 use lock_redis::{Connection, Ttl};
 
-use crate::algorithm::{Algorithm, Outcome};
+use crate::algorithm::{Algorithm, Caller, Outcome};
 use crate::error::explain;
 use crate::merge::Refusals;
 use crate::node::Node;
@@ -284,7 +284,7 @@ impl Backend for Redlock {
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
         let ttl = self.algorithm.settings.ttl(claim.lease.ttl(), "acquire", &claim.key)?;
         let entry = self.algorithm.settings.entry(claim, "acquire")?;
-        match self.algorithm.acquire(claim, &ttl, &entry).await? {
+        match self.algorithm.acquire(claim, &ttl, &entry, Caller::Newcomer).await? {
             Outcome::Granted(grant) => Ok(Some(grant)),
             Outcome::Refused(_) => Ok(None),
         }
@@ -296,7 +296,7 @@ impl Backend for Redlock {
         let refusals = if let Some(waiters) = stop.steps_back_for() {
             Refusals { waiters, ..Refusals::default() }
         } else {
-            match self.algorithm.acquire(claim, &ttl, &entry).await? {
+            match self.algorithm.acquire(claim, &ttl, &entry, Caller::Newcomer).await? {
                 Outcome::Granted(grant) => return Ok(Some(grant)),
                 Outcome::Refused(refusals) => refusals,
             }

@@ -65,6 +65,8 @@ pub(crate) struct Round {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Node {
     Awaited,
+    /// It is awaited, but not to decide a split vote, because it has not answered earlier calls.
+    Doubted,
     /// The node has not replied within the timeout, but may still reply.
     Silent,
     Answered(Reply),
@@ -83,6 +85,12 @@ impl Round {
             crossing: Vec::new(),
             undo: VecDeque::new(),
         }
+    }
+
+    /// Lets a round that acquires be refused without the reply of `node`, once a majority has answered. Call it before
+    /// the first reply.
+    pub(crate) fn doubt(&mut self, node: usize) {
+        self.nodes[node] = Node::Doubted;
     }
 
     pub(crate) fn verdict(&self) -> Option<Verdict> {
@@ -133,7 +141,7 @@ impl Round {
             return;
         }
         for node in &mut self.nodes {
-            if *node == Node::Awaited {
+            if matches!(node, Node::Awaited | Node::Doubted) {
                 *node = Node::Silent;
             }
         }
@@ -173,17 +181,19 @@ impl Round {
         }
     }
 
-    /// The verdict, if the missing replies cannot change it.
+    /// The verdict, if the missing replies cannot change it, or only those of doubted nodes can.
     fn certain(&self) -> Option<Verdict> {
         let count = |wanted: fn(&Node) -> bool| self.nodes.iter().filter(|node| wanted(node)).count();
         let yes = count(|node| *node == Node::Answered(Reply::Yes));
         let no = count(|node| *node == Node::Answered(Reply::No));
-        let awaited = count(|node| *node == Node::Awaited);
+        let expected = count(|node| *node == Node::Awaited);
+        let awaited = expected + count(|node| *node == Node::Doubted);
         let majority = majority(self.nodes.len());
         if yes >= majority {
             return Some(Verdict::Won);
         }
-        if yes + awaited >= majority {
+        let possible_votes = if yes + no >= majority { expected } else { awaited };
+        if yes + possible_votes >= majority {
             return None;
         }
         // The round is lost. What follows decides why.

@@ -11,7 +11,7 @@ use lock_core::backend::{Claim, Grant, Stop, WakeUp};
 use lock_core::{Moment, Result};
 use lock_redis::Ttl;
 
-use crate::algorithm::{Algorithm, Outcome};
+use crate::algorithm::{Algorithm, Caller, Outcome};
 use crate::ask::{self, Calls};
 use crate::entry::Entry;
 use crate::latency::Speed;
@@ -85,7 +85,7 @@ impl Waiter<'_> {
                 () = stop.fired() => return Ok(None),
                 () = tokio::time::sleep(options.retry_delay()) => {}
             }
-            if let Outcome::Granted(grant) = algorithm.acquire(claim, ttl, entry).await? {
+            if let Outcome::Granted(grant) = algorithm.acquire(claim, ttl, entry, Caller::Waiter).await? {
                 return Ok(Some(grant));
             }
         }
@@ -126,7 +126,7 @@ impl SubscribedWaiter<'_> {
                 return Ok(Attempt::Busy { remaining: Some(algorithm.settings.options.retry_delay()) });
             }
             let sent_at = Moment::now();
-            let refusals = match algorithm.acquire(claim, ttl, entry).await? {
+            let refusals = match algorithm.acquire(claim, ttl, entry, Caller::Waiter).await? {
                 Outcome::Granted(grant) => return Ok(Attempt::Granted(grant)),
                 Outcome::Refused(refusals) => refusals,
             };
@@ -156,7 +156,8 @@ impl SubscribedWaiter<'_> {
         self.listeners.subscribe_on(holding, waiters).await
     }
 
-    /// Pauses for a random time up to `longest`. Returns false if a random node then has a vote, or if `stop` fires.
+    /// Pauses for a random time up to `longest`. Returns false if a random node that is up then has a vote, or if
+    /// `stop` fires.
     async fn may_be_free_after(&self, longest: Duration) -> bool {
         let Waiter { algorithm: Algorithm { nodes, settings, .. }, ttl, entry, stop, .. } = *self.waiter;
         let pause = longest.mul_f64(fastrand::f64()).min(settings.options.retry_delay());
@@ -165,7 +166,8 @@ impl SubscribedWaiter<'_> {
             () = stop.fired() => return false,
             () = tokio::time::sleep(pause) => {}
         }
-        let at = fastrand::usize(..nodes.len());
+        let up = Vec::from_iter((0..nodes.len()).filter(|at| nodes[*at].speed() != Speed::Down));
+        let Some(at) = fastrand::choice(up) else { return true };
         let mut calls = Calls::from_iter([nodes.call(at, |nodes, at| {
             let entry = Arc::clone(entry);
             async move { nodes[at].inspect(&entry.names).await }

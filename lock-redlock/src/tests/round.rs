@@ -373,3 +373,18 @@ fn a_round_decides_as_soon_as_it_is_certain_and_leaves_only_a_holders_votes() {
         play(kind, &calls, wait, valid, end, &mut oracle.borrow_mut());
     });
 }
+
+#[test]
+fn a_doubted_node_is_awaited_only_until_a_majority_has_answered() {
+    let now = Moment::now();
+    let play = |replies: [Reply; 2]| {
+        let mut round = Round::new(RoundKind::Acquire, 3, now, None);
+        round.doubt(2);
+        replies.into_iter().enumerate().for_each(|(node, reply)| round.answered(node, reply, now));
+        let before = round.verdict();
+        round.answered(2, Reply::Yes, now);
+        (before, round.verdict(), Vec::from_iter(std::iter::from_fn(|| round.next_undo())))
+    };
+    assert_eq!(play([Reply::Yes, Reply::No]), (Some(Verdict::Refused), Some(Verdict::Refused), vec![0, 2]));
+    assert_eq!(play([Reply::Yes, Reply::Failed(Effect::None)]), (None, Some(Verdict::Won), vec![]));
+}

@@ -1,12 +1,14 @@
 //! No caller waits for a silent node for longer than the node timeout. All other timeouts outlast these tests.
 
+use std::sync::Arc;
+
 use futures_util::future::join_all;
 use lock_core::backend::{Backend, Renew};
 use lock_core::{Lease, Locks, Release};
 use lock_redis::ConnectionOptions;
 use lock_redlock::{Redlock, RedlockOptions};
 use lock_testkit::fault::Request;
-use lock_testkit::support::{acquire, eventually, fixed_claim, soon};
+use lock_testkit::support::{TEST_LIMIT, Waiter, acquire, eventually, fixed_claim, soon};
 use lock_testkit::{RedisNodes, RedisServer};
 
 use crate::fixture::{Fixture, NEVER, SHORT_TIMEOUT, locks, millis, options};
@@ -53,15 +55,12 @@ async fn an_inspection_ends_when_a_majority_agrees() {
 }
 
 /// Each woken waiter asks a random node whether the lock is free. With so many locks, one of them asks the silent node.
-///
-/// Three nodes answer. With two, a pair of waiters could split the votes many times in a row, because each would keep
-/// its vote while it waits for the silent node.
 #[tokio::test]
 async fn waiters_that_ask_a_silent_node_get_the_lock() {
-    let nodes = RedisNodes::start(4).unwrap();
+    let nodes = RedisNodes::start(3).unwrap();
     let client = async || locks(connect(&nodes, options(SHORT_TIMEOUT)).await, Lease::fixed(NEVER));
     let (holder, first, second, third) = (client().await, client().await, client().await, client().await);
-    nodes[3].stop().unwrap();
+    nodes[2].stop().unwrap();
     let names: Vec<_> = (0..24).map(|number| format!("{number}")).collect();
     let take = async |locks: &Locks, name: &str| locks.lock(name).unwrap().acquire_within(NEVER).await.unwrap();
     let held = soon(join_all(names.iter().map(|name| take(&holder, name)))).await;
@@ -73,6 +72,23 @@ async fn waiters_that_ask_a_silent_node_get_the_lock() {
         drop(held);
     };
     soon(async { tokio::join!(wait(&first), wait(&second), wait(&third), release) }).await;
+}
+
+/// A rival's vote stays on one node, so each round of the waiter gets one vote.
+#[tokio::test]
+async fn a_waiter_gives_up_a_split_vote_without_waiting_for_a_node_that_is_down() {
+    let fixture = Fixture::new(3);
+    let waiting = Arc::new(connect(&fixture.nodes, options(SHORT_TIMEOUT)).await);
+    fixture.all_vote(&waiting).await;
+    fixture.nodes[0].command::<()>(&["SET", "hasp:a", "rival"]).unwrap();
+    fixture.nodes[2].stop().unwrap();
+    let monitor = fixture.nodes[1].monitor().unwrap();
+    let waiter = Waiter::start(waiting, fixed_claim("a", NEVER)).await;
+    let rounds = || monitor.commands().unwrap().iter().filter(|command| command.name() == "SET").count();
+    let most_with_timeouts = (TEST_LIMIT.as_secs() / SHORT_TIMEOUT.as_secs()) as usize + 2;
+    eventually("the rounds do not time out", async || rounds() > most_with_timeouts).await;
+    fixture.delete(0, "a");
+    waiter.granted().await;
 }
 
 #[tokio::test]
