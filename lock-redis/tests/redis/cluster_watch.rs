@@ -1,7 +1,11 @@
-//! What a client asks a cluster in order to follow its failovers, and when it asks nothing.
+//! What a client asks a cluster in order to follow its failovers, and how seldom an idle one does.
+
+use std::collections::HashMap;
 
 use lock_core::backend::Backend;
+use lock_core::{Effect, ErrorKind};
 use lock_redis::{Connection, Reentrant, ReentrantOptions, Token, TokenOptions};
+use lock_testkit::fault::{Armed, Proxy, Request};
 use lock_testkit::support::{acquire, eventually, fixed_claim, soon};
 use lock_testkit::{RedisCluster, RedisServer};
 
@@ -27,8 +31,9 @@ async fn until_probed(cluster: &RedisCluster) {
     eventually("the masters are probed", async || probes(cluster) >= before + 4).await;
 }
 
+/// Waits for a pause that only an idle client makes.
 async fn until_quiet(cluster: &RedisCluster) {
-    eventually("the client asks nothing", async || {
+    eventually("the client pauses", async || {
         let before = probes(cluster) + reads_of_slots(cluster);
         tokio::time::sleep(millis(1_500)).await;
         probes(cluster) + reads_of_slots(cluster) == before
@@ -71,7 +76,7 @@ async fn add_master(cluster: &RedisCluster) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_without_leases_or_waiters_asks_nothing_and_leaves_a_deposed_master_before_its_next_grant() {
+async fn a_client_without_leases_or_waiters_seldom_asks_and_leaves_a_deposed_master_before_its_next_grant() {
     let cluster = start_cluster();
     let at = cluster.master_of(cluster.slot("a").unwrap()).unwrap();
     let (old, new) = (&cluster[at], &cluster[at + 3]);
@@ -88,6 +93,51 @@ async fn a_client_without_leases_or_waiters_asks_nothing_and_leaves_a_deposed_ma
     eventually("the other masters know the new one", async || others().all(|other| names(other, new))).await;
     acquire(&token, &fixed_claim("{a}after", LONG)).await;
     assert!(new.command::<bool>(&["EXISTS", "hasp:{a}after"]).unwrap());
+}
+
+/// A proxy before each node, and a client that uses them.
+async fn behind_proxies(cluster: &RedisCluster) -> (Vec<Proxy>, Token) {
+    let proxies = Vec::from_iter(cluster.iter().map(|node| Proxy::start(node.addr()).unwrap()));
+    let ports: HashMap<_, _> = proxies.iter().map(|proxy| (proxy.server().port(), proxy.addr().port())).collect();
+    let options = long_limit().with_address_map(move |host, port| (host.into(), ports[&port]));
+    let connection = Connection::connect_cluster([cluster[0].url_at(proxies[0].addr())], options).await.unwrap();
+    (proxies, token(&connection).await)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_idle_client_replaces_its_connections_before_a_request_needs_them() {
+    let cluster = start_cluster();
+    let (proxies, _token) = behind_proxies(&cluster).await;
+    until_quiet(&cluster).await;
+    let connections = || proxies.iter().map(Proxy::connections).sum::<u64>();
+    let before = connections();
+    proxies.iter().for_each(Proxy::cut_connections);
+    eventually("it connects again", async || connections() > before).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_request_does_not_wait_for_a_slow_catch_up_but_its_answer_does() {
+    let cluster = start_cluster();
+    let at = cluster.master_of(cluster.slot("a").unwrap()).unwrap();
+    let (old, new) = (&cluster[at], &cluster[at + 3]);
+    let (proxies, token) = behind_proxies(&cluster).await;
+    // This loads the script. Otherwise the client would send its request twice.
+    acquire(&token, &fixed_claim("{a}before", millis(500))).await;
+    until_quiet(&cluster).await;
+    let others = || (0..cluster.len()).filter(|other| *other != at);
+    let late_replies = Vec::from_iter(others().map(|other| proxies[other].when(Request::any()).hold_reply()));
+    let is_cut = take_over(old, new);
+    let know_it = || others().all(|other| other == at + 3 || names(&cluster[other], new));
+    eventually("the other nodes know the new master", async || know_it()).await;
+
+    let (claim, sent) = (fixed_claim("{a}after", LONG), proxies[at].count("EVALSHA"));
+    let (answer, ()) = tokio::join!(token.try_acquire(&claim), async {
+        eventually("the request is sent", async || proxies[at].count("EVALSHA") > sent).await;
+        late_replies.iter().for_each(Armed::release);
+    });
+    // A master that knows of its successor redirects the request.
+    let expected = if is_cut { Err((ErrorKind::Unavailable, Effect::Unknown)) } else { Ok(true) };
+    assert_eq!(answer.map(|grant| grant.is_some()).map_err(|error| (error.kind(), error.effect())), expected);
 }
 
 /// The client has one seed. Of the masters that it knows, only the deposed one answers.

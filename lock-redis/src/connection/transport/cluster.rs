@@ -79,6 +79,13 @@ struct Node {
     pushes: Multiplexed,
 }
 
+/// What a node has answered to a command.
+struct Reply {
+    value: Value,
+    address: Address,
+    sent_at: Moment,
+}
+
 impl Cluster {
     pub(crate) fn new(
         seeds: &[ConnectionInfo],
@@ -175,7 +182,14 @@ impl Cluster {
     }
 
     async fn command(&self, command: &Cmd, slot: Option<u16>) -> Result<Value, Failure> {
-        self.catch_up().await?;
+        let Reply { value, address, sent_at } = self.with_catch_up(self.follow_redirects(command, slot)).await?;
+        if slot.is_some_and(|slot| self.is_replaced(&address, slot, sent_at)) {
+            return Err(failovers::replaced().at(&address.to_string().into()));
+        }
+        Ok(value)
+    }
+
+    async fn follow_redirects(&self, command: &Cmd, slot: Option<u16>) -> Result<Reply, Failure> {
         let until = Moment::now().saturating_add(self.options.request_limit);
         let mut address = self.master_of(slot).await?;
         let mut is_after_ask = false;
@@ -210,10 +224,7 @@ impl Cluster {
                         failure
                     });
                 }
-                Ok(_) if slot.is_some_and(|slot| self.is_replaced(&address, slot, sent_at)) => {
-                    return Err(failovers::replaced().at(&address.to_string().into()));
-                }
-                answer => return answer,
+                Ok(value) => return Ok(Reply { value, address, sent_at }),
             }
         }
         let message = format!("{address} and other nodes disagree on slot {}", slot.unwrap_or_default());

@@ -56,3 +56,9 @@ impl Failovers {
 pub(crate) fn replaced() -> Failure {
     RedisError::from(io::Error::other("another server has become the master")).into()
 }
+
+/// The failure for a request whose master may have been replaced, because the search for the masters has failed. Its
+/// effect is unknown, too.
+pub(crate) fn unconfirmed(search: &Failure) -> Failure {
+    RedisError::from(io::Error::other(format!("the master is not confirmed: {}", search.problem()))).into()
+}

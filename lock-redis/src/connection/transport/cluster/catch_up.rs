@@ -1,4 +1,4 @@
-//! Finds the failovers that have happened while the [watch](super::watch) paused.
+//! Finds the failovers that have happened while the [watch](super::watch) made only its rare checks.
 //!
 //! Usually the masters are the same, and most of them confirm that to a [probe](super::probes). Otherwise any number of
 //! them may have been replaced, so the seeds and the replicas have a vote, too.
@@ -7,6 +7,7 @@ use std::collections::HashSet;
 use std::pin::pin;
 use std::time::Duration;
 
+use futures_util::future::join;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use lock_core::Moment;
 use lock_core::backend::timeout;
@@ -14,8 +15,12 @@ use lock_core::backend::timeout;
 use super::Cluster;
 use super::slots::{Slots, masters_in};
 use super::watch::PAUSE;
+use crate::connection::transport::failovers;
 use crate::error::Failure;
 use crate::wire::address::Address;
+
+/// A request waits for the catch-up for a tenth of its timeout.
+const HEAD_STARTS_PER_TIMEOUT: u32 = 10;
 
 /// What one node has answered.
 struct Vote {
@@ -25,7 +30,24 @@ struct Vote {
 }
 
 impl Cluster {
-    /// Runs before each request. After a pause, it fails if no node answers.
+    /// Sends `request` after the catch-up, or beside it if that is slow. So a slow cluster costs one round trip, and not
+    /// two. The caller must then check that the node which has answered is still the master.
+    pub(super) async fn with_catch_up<T>(
+        &self,
+        request: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
+        let mut catching_up = pin!(self.catch_up());
+        if let Ok(caught_up) = timeout(self.options.request_limit / HEAD_STARTS_PER_TIMEOUT, &mut catching_up).await {
+            caught_up?;
+            return request.await;
+        }
+        let (answer, caught_up) = join(request, catching_up).await;
+        let answer = answer?;
+        caught_up.map_err(|failure| failovers::unconfirmed(&failure))?;
+        Ok(answer)
+    }
+
+    /// Each request needs this. After a pause, it fails if no node answers.
     pub(super) async fn catch_up(&self) -> Result<(), Failure> {
         if !self.watch.is_current() {
             Box::pin(self.find_masters()).await?;

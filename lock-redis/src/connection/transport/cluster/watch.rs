@@ -5,7 +5,7 @@
 //! `CLUSTER SLOTS` does not show which of two answers is newer. So a new set of masters needs a majority of the votes
 //! of all old and new masters.
 //!
-//! A client without leases, waiters or requests asks nothing. Its next request first [catches up](super::catch_up).
+//! A client without leases, waiters or requests probes seldom, and its next request [catches up](super::catch_up).
 
 use std::collections::HashSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -25,10 +25,13 @@ use crate::wire::address::Address;
 /// Two masters are asked within a second, because one of them may be the old one.
 const INTERVAL: Duration = Duration::from_millis(400);
 
-/// How long the checks go on after a request. If they pause for this long, the next request must catch up.
+/// The interval of an idle client. Its checks find dropped connections, slow nodes and new masters before a request does.
+const IDLE_INTERVAL: Duration = Duration::from_secs(3);
+
+/// How long the checks stay frequent after a request. If they pause for this long, the next request must catch up.
 pub(super) const PAUSE: Duration = Duration::from_secs(1);
 
-/// How often a check reads all slots. A probe does not show a master that was added to the cluster.
+/// How often a busy client reads all slots. A probe does not show a master that was added to the cluster.
 const ALL_SLOTS_INTERVAL: Duration = Duration::from_secs(30);
 
 pub(super) struct Watch {
@@ -74,6 +77,7 @@ impl Watch {
 pub(crate) async fn run(cluster: &Cluster) {
     let (mut round, mut due) = (Vec::new(), Instant::now() + INTERVAL);
     let mut all_slots_due = Instant::now() + ALL_SLOTS_INTERVAL;
+    let mut idle_check_due = Instant::now() + IDLE_INTERVAL;
     // The checks run concurrently, so a silent master delays no other. Each master has at most one check.
     let (mut checks, mut asked) = (FuturesUnordered::new(), HashSet::new());
     let start = fastrand::usize(..);
@@ -84,11 +88,13 @@ pub(crate) async fn run(cluster: &Cluster) {
             }
             () = sleep_until(due) => {
                 due = Instant::now() + INTERVAL;
-                if !cluster.needs_watch() {
+                let is_idle = !cluster.needs_watch();
+                if is_idle && Instant::now() < idle_check_due {
                     continue;
                 }
+                idle_check_due = Instant::now() + IDLE_INTERVAL;
                 // One check does not make up for a pause.
-                if cluster.watch.is_current() {
+                if !is_idle && cluster.watch.is_current() {
                     cluster.watch.note_current();
                 }
                 if round.is_empty() {
@@ -98,7 +104,8 @@ pub(crate) async fn run(cluster: &Cluster) {
                     round.rotate_left(first);
                 }
                 let Some(master) = round.pop() else { continue };
-                let question = if Instant::now() < all_slots_due && !cluster.expects_new_master() {
+                let wants_all_slots = all_slots_due <= Instant::now() || cluster.expects_new_master();
+                let question = if is_idle || !wants_all_slots {
                     Question::Probe
                 } else {
                     all_slots_due = Instant::now() + ALL_SLOTS_INTERVAL;
