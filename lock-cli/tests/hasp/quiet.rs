@@ -29,6 +29,20 @@ fn what_endangers_a_lock_a_record_or_a_secret_is_printed() {
 }
 
 #[test]
+fn a_lock_with_the_name_of_a_hash_is_not_skipped_in_silence() {
+    let server = RedisServer::start().unwrap();
+    server.command::<()>(&["HSET", "cart:1", "user", "bob"]).unwrap();
+    server.command::<()>(&["EXPIRE", "cart:1", "86400"]).unwrap();
+    let line = |options| format!("run --quiet {options} cart:1 -- true");
+    let store = server.url() + "?strategy=reentrant";
+    for (options, code) in [("-n", 75), ("-n -E 0", 0)] {
+        let ended = run(&store, &line(options));
+        assert_eq!((ended.code, ended.messages.matches("a hash of another program").count()), (code, 1), "{ended:?}");
+    }
+    Running::start(&mut hasp(&store, &line("--wait 1h"))).wait_for_message("a hash of another program");
+}
+
+#[test]
 fn a_warning_without_a_danger_is_left_out() {
     let server = RedisServer::builder().password("secret").config("maxmemory-policy", "allkeys-lru").start().unwrap();
     let store = format!("redis://:secret%20@{}", server.addr());

@@ -14,7 +14,7 @@ mod clash;
 pub(crate) mod layout;
 pub(crate) mod options;
 
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use lock_core::backend::wait::Attempt;
@@ -39,6 +39,7 @@ pub struct Reentrant {
     reader: Reader,
     pub(crate) scripts: Scripts<Script>,
     ledger: Ledger,
+    clash_warning: Once,
 }
 
 impl Reentrant {
@@ -78,7 +79,10 @@ impl Reentrant {
         match self.connection.transport().command::<i64>(redis::cmd("PTTL").arg(key.as_str())).await {
             Ok(clash::NO_TTL) => Err(clash::error("acquire", key)),
             // If the hash has gone meanwhile, a waiter tries again at once.
-            Ok(pttl) => Ok(Attempt::Busy { remaining: answer::remaining(pttl.max(1)) }),
+            Ok(pttl) => {
+                self.clash_warning.call_once(clash::warn);
+                Ok(Attempt::Busy { remaining: answer::remaining(pttl.max(1)) })
+            }
             Err(failure) => Err(explain_key(&failure, "acquire", key).with_effect(Effect::None)),
         }
     }
@@ -281,7 +285,8 @@ impl Reentrant {
     /// The strategy without batches and without a ledger.
     fn plain(connection: Connection, options: ReentrantOptions, channel: Channel) -> Self {
         let scripts = Self::SCRIPTS.map(Script::new);
-        Self { connection, options, channel, reader: Reader::default(), scripts, ledger: Ledger::default() }
+        let (reader, ledger) = (Reader::default(), Ledger::default());
+        Self { connection, options, channel, reader, scripts, ledger, clash_warning: Once::new() }
     }
 }
 

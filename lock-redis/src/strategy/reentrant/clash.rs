@@ -117,6 +117,11 @@ pub(super) fn error(operation: &'static str, key: &LockKey) -> Error {
     Error::new(ErrorKind::Rejected, Effect::None, NAME, operation, message).with_key(key)
 }
 
+/// Warns of an unknown hash with a ttl. A caller that does not wait would otherwise skip its work in silence.
+pub(super) fn warn() {
+    tracing::warn!("a lock counts as held, because its key holds {UNKNOWN}; if that is data, use another name");
+}
+
 /// The parts of the text that are followed by a colon and a digit.
 fn before_numbers(text: &str) -> impl Iterator<Item = &str> {
     let pairs = text.split(':').zip(text.split(':').skip(1));
