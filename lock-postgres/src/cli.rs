@@ -24,6 +24,11 @@ pub fn expect_tables(lease: &Lease) {
     lease.table.presence.note_tables();
 }
 
+/// Whether this client has seen its tables, and has last found them dropped.
+pub fn are_tables_gone(lease: &Lease) -> bool {
+    lease.table.presence.are_gone()
+}
+
 /// Closes the idle connections cleanly, because PgBouncer and servers with TLS log an error for a dropped connection.
 /// `Backend::close` leaves them open, because other locks may share the backend and need them for their renewals.
 pub async fn log_out(lease: &Lease) {

@@ -293,6 +293,8 @@ impl Lease {
     /// several clients at once. If there is nothing to do, it needs no permissions. Otherwise the user needs CREATE on
     /// the schema, and must own the existing tables and functions.
     ///
+    /// If this client has found its tables dropped, it grants no lock until that lock's ttl has passed since then.
+    ///
     /// Run it again after you rename or copy the schema. Until then, that schema rejects readers, permits and fences.
     ///
     /// To create the tables with other tools, use the SQL of [`migration`](Lease::migration).
@@ -329,6 +331,14 @@ impl Lease {
         let query = migration::outdated(&self.table.statements, &self.names);
         let Answer { rows, .. } = self.table.connections.execute(&query).await?;
         rows.iter().map(|row| row.try_get("name").map_err(Failure::Request)).collect()
+    }
+
+    /// Passes on `answer`, and notes if it shows that the tables are gone.
+    async fn noting_loss<T: Send>(&self, answer: Result<T>) -> Result<T> {
+        if let Some(error) = answer.as_ref().err() {
+            self.table.note_if_gone(error).await;
+        }
+        answer
     }
 
     /// Releases the grant in `found` by force. Each request identifies that grant, because a delayed request must not
@@ -375,12 +385,14 @@ impl Backend for Lease {
 
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
         claim.mode.check(self, "acquire").map_err(|error| error.with_key(&claim.key))?;
-        self.table.try_acquire(claim).await.map_err(|error| self.table.presence.delay(error, claim))
+        let answer = self.noting_loss(self.table.try_acquire(claim).await).await;
+        answer.map_err(|error| self.table.presence.delay(error, claim))
     }
 
     async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
         claim.mode.check(self, "acquire").map_err(|error| error.with_key(&claim.key))?;
-        self.table.acquire(claim, stop).await.map_err(|error| self.table.presence.delay(error, claim))
+        let answer = self.noting_loss(self.table.acquire(claim, stop).await).await;
+        answer.map_err(|error| self.table.presence.delay(error, claim))
     }
 
     async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
@@ -389,7 +401,7 @@ impl Backend for Lease {
 
     async fn release(&self, grant: &Grant) -> Result<Release> {
         match self.table.release(grant).await {
-            Err(error) if self.table.is_gone(&error).await => Ok(Release::NotHeld),
+            Err(error) if self.table.note_if_gone(&error).await => Ok(Release::NotHeld),
             released => released,
         }
     }
@@ -401,8 +413,8 @@ impl Backend for Lease {
     async fn inspect(&self, key: &LockKey) -> Result<Inspection> {
         let explain = |failure| explain(failure, NAME, "inspect").with_key(key);
         let values = [Value::Text(key.as_str())];
-        let Answer { rows, .. } =
-            self.table.connections.run(&self.table.statements.inspect, &values).await.map_err(explain)?;
+        let answer = self.table.connections.run(&self.table.statements.inspect, &values).await;
+        let Answer { rows, .. } = self.noting_loss(answer.map_err(explain)).await?;
         self.table.presence.note_tables();
         let read = || -> Result<(Inspection, bool), sqlx::Error> {
             let row = rows.first().ok_or(sqlx::Error::RowNotFound)?;
@@ -435,8 +447,8 @@ impl Backend for Lease {
 
     async fn list(&self, prefix: &str) -> Result<Vec<LockKey>> {
         let explain = |failure| explain(failure, NAME, "list");
-        let Answer { rows, .. } =
-            self.table.connections.run(&self.table.statements.list, &[Value::Text(prefix)]).await.map_err(explain)?;
+        let answer = self.table.connections.run(&self.table.statements.list, &[Value::Text(prefix)]).await;
+        let Answer { rows, .. } = self.noting_loss(answer.map_err(explain)).await?;
         let names = rows.iter().map(|row| row.try_get::<String, _>("name")).collect::<Result<BTreeSet<_>, _>>();
         let mut names = names.map_err(Failure::Request).map_err(explain)?;
         names.extend(

@@ -6,7 +6,7 @@ use std::time::Duration;
 use lock_any::Connector;
 use lock_core::{Advice, ErrorKind, Lease, Locks, Login, Options, Remedy, Secrets};
 use lock_testkit::fault::WrongAddress;
-use lock_testkit::support::TEST_LIMIT;
+use lock_testkit::support::{TEST_LIMIT, eventually};
 use lock_testkit::{Certificates, PostgresServer, RedisNodes, RedisServer, TempFolder};
 use serde_json::json;
 
@@ -64,6 +64,29 @@ async fn memory_is_one_store_for_a_process_and_none_for_hasp() {
     assert_eq!((seen.held, seen.label.as_deref()), (true, Some("web-1")));
     let refused = run("memory:", "run job -- true");
     assert!(refused.code == 64 && refused.messages.contains("write local"), "{refused:?}");
+}
+
+#[tokio::test]
+async fn a_program_that_uses_only_once_creates_lost_tables_again() {
+    let server = PostgresServer::start().unwrap();
+    let options = Options::default().with_unavailable_after(Duration::from_millis(100));
+    for records_first in [true, false] {
+        let locks = patient(&server.url()).with_options(options.clone()).connect().await.unwrap();
+        let once = locks.lock("report").unwrap().once("1", Duration::from_secs(3_600)).unwrap();
+        let tick = async || match records_first {
+            true => once.at_most_once(async || ()).await,
+            false => once.at_least_once(async |_| Ok(())).await,
+        };
+        server.query("DROP SCHEMA public CASCADE; CREATE SCHEMA public").unwrap();
+        assert!(tick().await.unwrap_err().is_temporary());
+        eventually("a tick works", async || {
+            tokio::time::pause();
+            tokio::time::advance(Duration::from_secs(5)).await;
+            tokio::time::resume();
+            tick().await.is_ok()
+        })
+        .await;
+    }
 }
 
 #[tokio::test]

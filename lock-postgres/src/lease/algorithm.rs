@@ -123,7 +123,9 @@ impl Table {
         };
         let waiter = wake_ups.wait_for(&claim.key, &entry(claim));
         let granted = wait::subscribed(stop, || self.attempt(claim, &id, Some(&waiter), &searches), &waiter).await;
-        if let Ok(Some(_)) = granted {
+        // Without an entry in the queue, a failure to leave would only make `Locks` abandon the claim for a whole ttl.
+        let was_never_applied = |error: &Error| error.effect() == Effect::None && waiter.ticket() == NO_TICKET;
+        if matches!(granted, Ok(Some(_))) || granted.as_ref().is_err_and(was_never_applied) {
             return granted;
         }
         let left = self.leave(claim, "acquire").await;
@@ -143,6 +145,14 @@ impl Table {
         waiter: Option<&Waiter>,
         searches: &Searches<'_>,
     ) -> Result<Attempt> {
+        if let Some(too_soon) = self.presence.too_soon_for(claim) {
+            // A read shows whether the tables are still missing, or missing again.
+            let values = [Value::Text(claim.key.as_str())];
+            let read = Box::pin(self.connections.run(&self.statements.inspect, &values)).await;
+            read.map_err(|failure| explain(failure, NAME, "acquire").with_effect(Effect::None).with_key(&claim.key))?;
+            self.presence.note_tables();
+            return Err(too_soon);
+        }
         let mut taken = self.take(claim, id, waiter, searches.stop).await?;
         if matches!(taken, Taken::MayBeBlocked) && searches.may_begin() {
             for _ in 0..MAX_SEARCHES {
@@ -353,7 +363,7 @@ impl Table {
         let deadline = batch.iter().map(|renew| renew.deadline).max().flatten();
         let answer = self.renewals.run(&self.connections, &self.statements, rows, &extensions, deadline).await;
         let answer = match answer.map_err(|failure| explain(failure, NAME, "renew")) {
-            Err(error) if self.is_gone(&error).await => {
+            Err(error) if self.note_if_gone(&error).await => {
                 Err(Error::new(ErrorKind::Lost, Effect::None, NAME, "renew", "the table of the lock is gone")
                     .with_source(error))
             }
@@ -447,9 +457,9 @@ impl Table {
         left.map_err(|failure| explain(failure, NAME, operation).with_key(&claim.key))
     }
 
-    /// Whether `error` shows that this table was dropped, and every lock with it.
-    pub(super) async fn is_gone(&self, error: &Error) -> bool {
-        self.presence.are_gone(error, &self.connections, &self.statements).await
+    /// Whether `error` shows that this table was dropped, and every lock with it. The next claims then wait.
+    pub(super) async fn note_if_gone(&self, error: &Error) -> bool {
+        self.presence.note_error(error, &self.connections, &self.statements).await
     }
 
     pub(super) fn groups(&self) -> Groups<'_> {

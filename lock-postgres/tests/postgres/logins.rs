@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use lock_core::backend::{Backend as _, Renew};
+use lock_core::backend::{Backend as _, Renew, Stop};
 use lock_core::{Effect, ErrorKind};
 use lock_postgres::{Advisory, Lease, LeaseOptions};
 use lock_testkit::fault::{Proxy, Request, WrongAddress};
@@ -29,6 +29,20 @@ async fn one_connection_serves_renewals_and_many_requests_while_logins_are_refus
     for refused in join_all((0..3).map(|_| lease.inspect(&held.claim.key))).await {
         assert_eq!(refused.unwrap_err().kind(), ErrorKind::Rejected);
     }
+}
+
+/// `Locks` would abandon a claim with an unknown effect for a whole ttl, and each try of that is another login.
+#[tokio::test]
+async fn a_waiting_claim_whose_login_is_refused_has_no_effect() {
+    let fixture = Fixture::start().await;
+    fixture.add_user("app");
+    let lease = lease_at(&fixture.server.url_as("app")).await.unwrap();
+    fixture.server.query("ALTER ROLE app NOLOGIN").unwrap();
+    fixture.server.query("SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE usename = 'app'").unwrap();
+    let claim = claim("a", LONG);
+    lease.inspect(&claim.key).await.unwrap_err();
+    let error = lease.acquire(&claim, &Stop::new()).await.unwrap_err();
+    assert_eq!((error.kind(), error.effect()), (ErrorKind::Rejected, Effect::None), "{error}");
 }
 
 #[tokio::test]

@@ -7,9 +7,10 @@
 use std::time::Duration;
 
 use lock_core::backend::{Backend, Claim, Grant, Guarantees, Inspection, Renew, Renewal, Stop, Undone, async_trait};
+use lock_core::cli::RECORD_SEPARATOR;
 use lock_core::{Effect, Error, ErrorKind, LockKey, Mode, Release, Result};
 use lock_postgres::Lease;
-use lock_postgres::cli::log_out;
+use lock_postgres::cli::{are_tables_gone, log_out};
 
 use super::{UNDEFINED_TABLE, as_owner, explain_migration, has_code, lacks_tables};
 
@@ -95,7 +96,14 @@ impl Backend for Migrating {
     }
 
     async fn inspect(&self, key: &LockKey) -> Result<Inspection> {
-        self.lease.inspect(key).await.map_err(until_repaired)
+        let is_record = || key.as_str().contains(RECORD_SEPARATOR);
+        match self.lease.inspect(key).await {
+            // The record of a run is gone with the tables. So `once` goes on to its claim, which repairs them.
+            Err(error) if lacks_tables(&error) && is_record() && are_tables_gone(&self.lease) => {
+                Ok(Inspection::default())
+            }
+            found => found.map_err(until_repaired),
+        }
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<LockKey>> {
