@@ -6,7 +6,7 @@ use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use lock_core::cli::NO_DANGER;
-use lock_core::{LockGuard, LockKey, LockSetGuard, Release};
+use lock_core::{LockGuard, LockKey, LockSetGuard, LossReason, Release};
 use tokio::time::timeout;
 
 use super::command::{FENCING_TOKEN, FENCING_TOKENS};
@@ -80,6 +80,11 @@ impl Held {
     pub(super) async fn release(self, delay: Duration, kept_here: bool, limit: Duration) -> Found {
         let releases = self.set.into_guards().into_iter().map(async |guard| {
             let (key, deadline) = (guard.key().clone(), guard.deadline());
+            // A renewal may have found the loss while the run was being recorded, which can last until the deadline.
+            let is_reported_lost = !guard.is_held() && guard.lost().await == LossReason::NotHeld;
+            if is_reported_lost {
+                return report_loss(&key);
+            }
             let released = if !delay.is_zero() {
                 guard.release_after(delay).await
             } else if let Ok(released) = timeout(limit, guard.release()).await {
@@ -92,12 +97,7 @@ impl Held {
                 return Found::NoLoss;
             };
             match released {
-                Ok(Release::NotHeld) if !kept_here && !deadline.remaining().is_zero() => {
-                    tracing::error!(
-                        "the lock `{key}` was lost while the command ran: the store did not have it any more"
-                    );
-                    return Found::Lost;
-                }
+                Ok(Release::NotHeld) if !kept_here && !deadline.remaining().is_zero() => return report_loss(&key),
                 Err(error) if !delay.is_zero() => {
                     tracing::warn!("{}; the lock `{key}` may be free before the end of --min-hold", for_users(&error));
                 }
@@ -114,4 +114,9 @@ impl Held {
         });
         if join_all(releases).await.contains(&Found::Lost) { Found::Lost } else { Found::NoLoss }
     }
+}
+
+fn report_loss(key: &LockKey) -> Found {
+    tracing::error!("the lock `{key}` was lost while the command ran: the store did not have it any more");
+    Found::Lost
 }

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use super::{Lock, jobs};
 use crate::driver::{Driver, Retries};
-use crate::{Effect, Error, ErrorKind, Lease, LockGuard, LockKey, Moment, Release, Result};
+use crate::{Effect, Error, ErrorKind, Lease, LockGuard, LockKey, LossReason, Moment, Release, Result};
 
 /// Separates the key from the id. With a bare `#`, the record of run 42 of `issue` would collide with the lock
 /// `issue#42`. No id contains the separator, so each record belongs to one key and one id.
@@ -108,8 +108,8 @@ impl Once {
     ///
     /// The other machines wait for the lock, so one of them takes over after a failure or a crash. A failed write of
     /// the record is retried for as long as the lock's lease lasts. If the record cannot be written, the result is
-    /// still [`Run::Done`]: a warning is logged, and the job may run again. Calls with the same
-    /// [owner](Lock::with_owner) do not wait for each other's bodies.
+    /// still [`Run::Done`]: a warning is logged, and the job may run again. But if the store no longer has the
+    /// lock, the result is `Lost`. Calls with the same [owner](Lock::with_owner) do not wait for each other's bodies.
     ///
     /// The run includes the [blocking work](LockGuard::spawn_blocking) that `body` starts, so `body` should await it.
     /// After `Ok`, the call waits for that work for at most [`Options::grace`](crate::Options::grace), and then asks it
@@ -173,7 +173,8 @@ impl Once {
                 self.driver().report.run_unrecorded(&self.job.key, &error);
             }
         }
-        if guard.is_held() {
+        // A lease that has expired during an outage was held for the whole work. One that the store has lost may not be.
+        if guard.is_held() || guard.lost().await == LossReason::NotHeld {
             guard.run(async |_| ()).await?;
         }
         Ok(run)

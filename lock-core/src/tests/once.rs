@@ -296,6 +296,18 @@ async fn a_success_that_cannot_be_recorded_keeps_its_value_and_is_logged() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_loss_that_the_store_reports_during_the_recording_is_returned() {
+    let store = Store::new();
+    store.always("try_acquire", Step::Refused);
+    let once = once(&job(&store));
+    let run = once.at_least_once(async |_| {
+        store.clear("job");
+        Ok::<_, ()>(())
+    });
+    assert_eq!(run.await.unwrap_err().kind(), ErrorKind::Lost);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_late_machine_does_not_wait_for_the_next_run() {
     let (store, body) = (Store::new(), Body::default());
     assert_eq!(at_least_once(&job(&store), &body).await.unwrap(), Run::Done(1));
