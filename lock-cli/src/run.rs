@@ -91,9 +91,9 @@ pub(crate) struct Options {
     /// After a loss, acquire the lock again and start the command again.
     #[arg(long, conflicts_with = "min_hold")]
     restart: bool,
-    /// Wait for a store that is down or full when hasp starts, instead of exiting with 69. hasp waits until --wait is
-    /// over, or else for 3 minutes. With --restart and without --wait, it waits for ever. With --at-most-once, it waits
-    /// no longer than --keep. Except with --restart, the wait for the lock gets only the rest of --wait.
+    /// Wait for a store that is down or full when hasp starts, instead of exiting with 69. With --restart, hasp waits
+    /// for ever. Otherwise it waits until --wait is over, or else for 3 minutes, and the wait for the lock gets only the
+    /// rest of --wait. With --at-most-once, it waits no longer than --keep.
     #[arg(long)]
     wait_for_store: bool,
     /// Run one string with `sh -c`.

@@ -44,8 +44,10 @@ pub(super) async fn connect(store: &mut Store, options: &Options) -> Result<(Arc
 
 /// As for an outage during the wait for the lock: only a standby waits without end.
 fn max_wait(options: &Options) -> Duration {
-    let usual = if options.restart { Duration::MAX } else { LONGEST_OUTAGE };
-    options.acquire.max_wait().unwrap_or(usual).min(options.once.max_delay().unwrap_or(Duration::MAX))
+    if options.restart {
+        return Duration::MAX;
+    }
+    options.acquire.max_wait().unwrap_or(LONGEST_OUTAGE).min(options.once.max_delay().unwrap_or(Duration::MAX))
 }
 
 #[cfg(test)]
@@ -63,7 +65,7 @@ mod tests {
             ("--wait 0s", minutes(3)),
             ("--wait 1h", minutes(60)),
             ("--wait 1h --at-most-once 1 --keep 5m", minutes(5)),
-            ("--restart --wait 1h", minutes(60)),
+            ("--restart --wait 1h", Duration::MAX),
             ("--restart", Duration::MAX),
         ] {
             let command = Options::augment_args(Command::new("run"));

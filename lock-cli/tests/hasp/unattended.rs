@@ -23,6 +23,19 @@ fn a_job_that_drops_the_table_of_its_lock_has_lost_it() {
     assert!(ended.code == 76 && ended.messages.contains("was lost while the command ran"), "{ended:?}");
 }
 
+/// It tries to record its run until its lease ends.
+#[test]
+fn a_scheduled_job_that_drops_the_table_of_its_lock_has_lost_it_too() {
+    let server = PostgresServer::start().unwrap();
+    let mut command = hasp(&server.url(), "run k --ttl 9s --at-least-once 1 --keep 1d -c");
+    let mut job = Running::start(command.arg("echo runs; cat").stdin(Stdio::piped()));
+    assert_eq!(job.line(), "runs");
+    server.query(RESET).unwrap();
+    drop(job.take_input());
+    let ended = job.end();
+    assert_eq!(ended.code, 76, "{ended:?}");
+}
+
 #[test]
 fn a_standby_creates_lost_tables_again_when_the_old_lease_has_ended() {
     let server = PostgresServer::start().unwrap();
@@ -134,13 +147,24 @@ fn a_scheduled_run_waits_for_a_store_that_is_down_at_its_start() {
 }
 
 #[test]
+fn a_standby_waits_for_its_store_for_longer_than_for_its_lock() {
+    let server = RedisServer::start().unwrap();
+    server.kill().unwrap();
+    let line = "run k --restart --wait-for-store --connect-limit 1s --wait 1s -- echo runs";
+    let mut standby = Running::start(&mut hasp(&server.url(), line));
+    standby.wait_for_message("trying again");
+    server.restart().unwrap();
+    assert_eq!((standby.line(), standby.end().code), ("runs".to_owned(), 0));
+}
+
+#[test]
 fn the_wait_for_the_store_ends_with_wait_or_with_the_record() {
     let closed = WrongAddress::closed().unwrap();
     let start = |options| {
         let line = format!("run k --wait-for-store --connect-limit 1s {options} -- true");
         Running::start(&mut hasp(&format!("redis://{closed}"), &line))
     };
-    for job in ["--wait 3s", "-w 3 --restart", "--at-most-once 1 --keep 3s"].map(start) {
+    for job in ["--wait 3s", "-w 3", "--at-most-once 1 --keep 3s"].map(start) {
         assert_eq!(job.end().code, 69);
     }
 }
