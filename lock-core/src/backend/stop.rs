@@ -25,8 +25,6 @@ pub(crate) struct Notes {
     pub(crate) changed_hands_at: Option<Moment>,
     /// Set by `Locks`, and taken by the loop that waits.
     pub(crate) step_back: Option<Box<StepBack>>,
-    /// When the call, while it stepped back, found that no other client had taken the lock for a whole gap.
-    pub(crate) unwanted_at: Option<Moment>,
 }
 
 /// What keeps a lock busy, other than an ordinary holder.

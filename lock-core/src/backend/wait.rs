@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 
-pub(crate) use self::step_back::StepBack;
+pub(crate) use self::step_back::{End, Progress, StepBack};
 pub use self::turn::{Taken, Turn};
 use crate::backend::{Grant, Stop};
 use crate::clock::sleep_until;

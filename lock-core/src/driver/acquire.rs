@@ -10,13 +10,14 @@ use tracing::Instrument;
 
 use super::backoff::Backoff;
 use super::call::Call;
-use super::fairness::Contest;
+use super::fairness::{Contest, Demand};
 use super::pending::{OrphanedCall, PendingRelease};
 use super::queue::{Delay, Outage, QueueEntry};
 use super::report::Reporter;
 use super::timeouts::{Timeouts, timed_out};
 use super::turn::{try_for_turn, wait_for_turn};
 use super::{Driver, HeldLease, InFlight, Retries, nested};
+use crate::backend::wait::End;
 use crate::backend::{Claim, ClaimId, Grant, Stop};
 use crate::clock::sleep_until;
 use crate::owner::random_bits;
@@ -158,10 +159,11 @@ impl<'a> Acquisition<'a> {
             self.driver.keeper_starter().ensure_keeper_at(since);
             let error = match self.wait_once(call_timeouts).await {
                 Ok(grant) => {
-                    let wanted_at = contest.as_ref().map_or(arrived_at, |contest| {
-                        self.driver.fairness.note_grant(&self.claim.key, contest, arrived_at, &self.stop)
-                    });
-                    match self.accept_grant(grant, Some(wanted_at)) {
+                    let demand = contest.as_ref().map_or_else(
+                        || Demand::since(arrived_at),
+                        |contest| self.driver.fairness.note_grant(&self.claim.key, contest, arrived_at, &self.stop),
+                    );
+                    match self.accept_grant(grant, Some(demand)) {
                         Ok(held) => return Ok(held),
                         Err(error) => error,
                     }
@@ -205,13 +207,18 @@ impl<'a> Acquisition<'a> {
         let contest = driver.fairness.enter(&claim.key, now).filter(|_| claim.mode.is_exclusive())?;
         let is_re_entry =
             || driver.queue.holders(&claim.key, 1).iter().any(|held| held.grant.claim.owner == claim.owner);
-        if let Some((step_back, allowance)) = contest.step_back(&driver.backend, &claim.key, self.owner.is_some())
-            && !is_re_entry()
-        {
-            timeouts.gives_up_at().inspect(|end| allowance.leave_time_before(*end));
-            self.entry().note_step_back(allowance);
-            let has_time = Moment::now() < *step_back.ends_at.borrow();
-            stop.notes().step_back = has_time.then(|| Box::new(step_back));
+        let step_back = contest.step_back(&driver.backend, &claim.key, self.owner.is_some(), timeouts.gives_up_at());
+        if let Some((step_back, allowance)) = step_back.filter(|_| !is_re_entry()) {
+            allowance.into_iter().for_each(|allowance| self.entry().note_step_back(allowance));
+            // The store has just answered our release. So a timeout now means contention, not an outage.
+            if contest.may_outlast_task() && now < step_back.released_at.saturating_add(step_back.gap) {
+                stop.report_waiting();
+            }
+            if Moment::now() < *step_back.ends_at.borrow() {
+                stop.notes().step_back = Some(Box::new(step_back));
+            } else {
+                step_back.progress.end(End::OutOfTime);
+            }
         }
         Some(Box::new(contest))
     }
@@ -314,8 +321,8 @@ impl<'a> Acquisition<'a> {
     /// Turns a grant into a held lease. Fails if a shutdown has begun, if the caller passed an owner to a
     /// backend that is not re-entrant, or if the deadline has passed. In the last case, `wait` tries again.
     ///
-    /// `wanted_at` is `None` after a single attempt, which has wanted the lock only since its request.
-    fn accept_grant(&mut self, grant: Grant, wanted_at: Option<Moment>) -> Result<Arc<HeldLease>> {
+    /// `demand` is `None` after a single attempt, which has wanted the lock only since its request.
+    fn accept_grant(&mut self, grant: Grant, demand: Option<Demand>) -> Result<Arc<HeldLease>> {
         let ttl = self.claim.lease.ttl().min(grant.ttl);
         if self.driver.closing.is_raised() {
             self.reject_grant(grant);
@@ -336,8 +343,8 @@ impl<'a> Acquisition<'a> {
         }
         let entry = self.entry.take().expect("the entry is kept until the lease takes it");
         let uncertain = std::mem::take(&mut self.uncertain);
-        let wanted_at = wanted_at.unwrap_or(grant.sent_at);
-        let held = HeldLease::new(self.driver, grant, wanted_at, now, entry, uncertain);
+        let demand = demand.unwrap_or_else(|| Demand::since(grant.sent_at));
+        let held = HeldLease::new(self.driver, grant, demand, now, entry, uncertain);
         self.driver.track(&held, now);
         Ok(held)
     }

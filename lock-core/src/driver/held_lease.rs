@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 
+use super::fairness::Demand;
 use super::lease_state::{Cleanup, Early, EndedRenewal, Extended, LeaseState, PlannedEnd, RenewalId};
 use super::metrics::GaugeGuard;
 use super::phase::{Event, Phase};
@@ -22,8 +23,7 @@ use crate::{Effect, Error, LossReason, Moment, Release, Result};
 pub(crate) struct HeldLease {
     pub(crate) id: u64,
     pub(crate) grant: Grant,
-    /// Since when this client has wanted the lock, as [fairness](super::fairness) counts it.
-    pub(super) wanted_at: Moment,
+    pub(super) demand: Demand,
     /// When the holder got the lock. `grant.sent_at` may be seconds earlier.
     pub(super) granted_at: Moment,
     /// Whether a copy of an acquiring request may still be applied.
@@ -67,7 +67,7 @@ impl HeldLease {
     pub(crate) fn new(
         driver: &Arc<Driver>,
         grant: Grant,
-        wanted_at: Moment,
+        demand: Demand,
         granted_at: Moment,
         entry: QueueEntry,
         uncertain: bool,
@@ -83,7 +83,7 @@ impl HeldLease {
         };
         let (id, had_turn, report) = (driver.new_id(), entry.has_turn(), Arc::downgrade(&driver.report));
         let (state, changed) = (Mutex::new(state), Notify::new());
-        let held = Arc::new(Self { id, grant, wanted_at, granted_at, uncertain, had_turn, state, changed, report });
+        let held = Arc::new(Self { id, grant, demand, granted_at, uncertain, had_turn, state, changed, report });
         entry.hold(&held);
         held
     }

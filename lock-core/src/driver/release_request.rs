@@ -22,7 +22,7 @@ pub(super) async fn send_release(driver: &Driver, held: &HeldLease) -> Result<Re
     let answer = driver.backend.release(&held.grant).await;
     held.end_release(&answer);
     if answer.is_ok() {
-        driver.fairness.note_release(&held.grant, held.wanted_at, held.granted_at, driver.granted_guarantees().fencing);
+        driver.fairness.note_release(&held.grant, held.demand, held.granted_at, driver.granted_guarantees().fencing);
     }
     answer
 }

@@ -2,6 +2,7 @@
 
 mod race;
 
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::task::JoinSet;
@@ -19,6 +20,34 @@ fn keep_busy(tasks: &mut JoinSet<()>, lock: Lock, turn: Duration) {
             lock.run(async |_| pass(turn).await).await.unwrap();
         }
     });
+}
+
+/// Starts a request every `interval` ms, with this timeout and turn in ms. Returns the counts of their results.
+fn keep_requesting(tasks: &mut JoinSet<()>, lock: Lock, interval: u64, limit: u64, turn: u64) -> Arc<Mutex<Results>> {
+    let results = Arc::<Mutex<Results>>::default();
+    let counted = Arc::clone(&results);
+    tasks.spawn(async move {
+        let mut requests = JoinSet::new();
+        loop {
+            pass(ms(interval)).await;
+            let lock = lock.clone();
+            requests.spawn(async move { lock.run_within(ms(limit), async move |_| pass(ms(turn)).await).await });
+            while let Some(result) = requests.try_join_next() {
+                let mut results = counted.lock().unwrap();
+                match result.unwrap() {
+                    Ok(()) => results.served += 1,
+                    Err(_) => results.failed += 1,
+                }
+            }
+        }
+    });
+    results
+}
+
+#[derive(Debug, Default)]
+struct Results {
+    served: u32,
+    failed: u32,
 }
 
 /// Starts a task that sends messages although nobody releases the lock.
@@ -192,6 +221,59 @@ async fn a_task_behind_one_that_steps_back_gets_a_free_lock_in_time() {
             assert!(patient.and(hurried).is_ok(), "{wake_up:?}, {arrival}, {limit}");
             pass(ms(2_000)).await;
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn short_timeouts_beside_a_busy_task_do_not_starve_a_distant_waiter() {
+    for (wake_up, clients, turn) in [(Push, 1, 100), (Push, 3, 100), (Push, 1, 5_000), (Queue, 1, 100)] {
+        for (interval, stopped) in [(10, 0), (103, 0), (10, 1)] {
+            let (race, mut busy) = (Race::new(wake_up), JoinSet::new());
+            race.state().stopped = stopped;
+            for lock in (0..clients).map(|_| race.lock(0)) {
+                keep_busy(&mut busy, lock.clone(), ms(turn));
+                keep_requesting(&mut busy, lock, interval, 50, 1);
+            }
+            pass(ms(20_000)).await;
+            let distant = race.lock(25);
+            for _ in 0..6 {
+                pass(ms(turn + 330)).await;
+                // The first step back is cut short, which costs one more turn.
+                let turn_ends = distant.run_within(ms(2_200 + (clients + 1) * (turn + 4)), async |_| ()).await;
+                assert!(turn_ends.is_ok(), "{:?}: {turn_ends:?}", (wake_up, clients, turn, interval, stopped));
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_overload_does_not_starve_a_distant_waiter() {
+    for (wake_up, clients, turn) in [(Push, 1, 20), (Push, 1, 100), (Push, 3, 100), (Queue, 1, 100)] {
+        let (race, mut busy) = (Race::new(wake_up), JoinSet::new());
+        for _ in 0..clients {
+            keep_requesting(&mut busy, race.lock(0), 17, 2_000, turn);
+        }
+        pass(ms(12_000)).await;
+        let distant = race.lock(25);
+        for _ in 0..6 {
+            pass(ms(330)).await;
+            let turn_ends = distant.run_within(ms(2_200 + (clients + 1) * (turn + 4)), async |_| ()).await;
+            assert!(turn_ends.is_ok(), "{:?}: {turn_ends:?}", (wake_up, clients, turn));
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn short_timeouts_seldom_fail_for_a_stopped_waiter() {
+    for wake_up in [Push, Queue] {
+        let (race, mut busy) = (Race::new(wake_up), JoinSet::new());
+        race.state().stopped = 1;
+        let lock = race.lock(0);
+        keep_busy(&mut busy, lock.clone(), ms(5));
+        let results = keep_requesting(&mut busy, lock, 23, 50, 1);
+        pass(ms(90_000)).await;
+        let results = results.lock().unwrap();
+        assert!(results.failed * 100 < results.served, "{wake_up:?}: {results:?}");
     }
 }
 

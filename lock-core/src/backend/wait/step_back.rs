@@ -3,7 +3,7 @@
 //! A turn has happened when the store shows another grant. A message only tells when to look, because it may announce
 //! the client's own release, or that of a lock with the same name in another database.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -35,8 +35,9 @@ pub(crate) struct StepBack {
     pub(crate) gap: Duration,
     /// When this client has released the lock.
     pub(crate) released_at: Moment,
-    /// When the client becomes an ordinary waiter at the latest. A task that queues behind it can bring this forward.
+    /// When the client becomes an ordinary waiter at the latest. A task that queues behind it may bring this forward.
     pub(crate) ends_at: watch::Sender<Moment>,
+    pub(crate) progress: Arc<Progress>,
 }
 
 impl StepBack {
@@ -51,27 +52,32 @@ impl StepBack {
         stop: &Stop,
         mut attempt: impl FnMut() -> F + Send,
     ) -> Result<Option<Grant>> {
-        let (mut turns, mut pace, mut try_at) = (Turns::default(), Pace::new(), Moment::NEVER);
-        while let Some((seen, woken)) = self.next_holder(&mut turns, stop, || source.woken()).await {
+        let (mut pace, mut try_at) = (Pace::new(), None);
+        while let Some((seen, woken)) = self.next_holder(stop, || source.woken()).await {
             let (remaining, now) = (seen.remaining.filter(|remaining| !remaining.is_zero()), Moment::now());
-            if turns.note(seen, stop) {
-                // On Kubernetes, only an attempt may find that the holder has crashed.
-                let patience = remaining.filter(|_| !self.may_re_enter).unwrap_or(self.gap);
-                try_at = now.saturating_add(patience.min(MAX_FLOOR));
-            } else if try_at <= now {
-                try_at = match attempt().await? {
+            let is_new = self.progress.note_holder(seen, stop);
+            let next_try = match try_at.filter(|_| !is_new) {
+                None => {
+                    // On Kubernetes, only an attempt may find that the holder has crashed.
+                    let patience = remaining.filter(|_| !self.may_re_enter).unwrap_or(self.gap);
+                    now.saturating_add(patience.min(MAX_FLOOR))
+                }
+                Some(due) if due <= now => match attempt().await? {
                     Attempt::Granted(grant) => return Ok(Some(grant)),
                     Attempt::Busy { remaining } => now.saturating_add(remaining.unwrap_or(MAX_FLOOR).min(MAX_FLOOR)),
-                };
-            }
-            if turns.count >= self.turns {
+                },
+                Some(later) => later,
+            };
+            try_at = Some(next_try);
+            if self.progress.turns() >= self.turns {
+                self.progress.end(End::Served);
                 break;
             }
             tokio::select! {
                 biased;
                 () = self.ended(stop) => break,
                 () = woken => {}
-                () = pace.sleep(source, Some(try_at.remaining())) => {}
+                () = pace.sleep(source, Some(next_try.remaining())) => {}
             }
         }
         Ok(None)
@@ -80,11 +86,10 @@ impl StepBack {
     /// Steps back without messages. No release counts such a client as a waiter, so the others' numbers are too low,
     /// and each stays back for at least a gap.
     pub(crate) async fn poll_store(&self, stop: &Stop) {
-        let mut turns = Turns::default();
-        while let Some((seen, ())) = self.next_holder(&mut turns, stop, || ()).await {
-            turns.note(seen, stop);
-            if turns.count >= self.turns && self.released_at.saturating_add(self.gap) <= Moment::now() {
-                return;
+        while let Some((seen, ())) = self.next_holder(stop, || ()).await {
+            self.progress.note_holder(seen, stop);
+            if self.progress.turns() >= self.turns && self.released_at.saturating_add(self.gap) <= Moment::now() {
+                return self.progress.end(End::Served);
             }
             tokio::time::sleep(LONGEST_PAUSE).await;
         }
@@ -97,11 +102,10 @@ impl StepBack {
     /// to release it.
     async fn next_holder<T: Send>(
         &self,
-        turns: &mut Turns,
         stop: &Stop,
         before_look: impl Fn() -> T + Send + Sync,
     ) -> Option<(Inspection, T)> {
-        let free_since = if turns.count == 0 { self.released_at } else { Moment::now() };
+        let free_since = *self.progress.state().free_since.get_or_insert_with(Moment::now);
         let gap_ends_at = free_since.saturating_add(self.gap);
         // Both count from `free_since`.
         let last_look = self.gap.saturating_sub(LONGEST_PAUSE);
@@ -113,11 +117,11 @@ impl StepBack {
                 if seen.held {
                     return Some((seen, noted));
                 }
-                turns.last = seen;
+                self.progress.state().last = seen;
             }
             if free_for >= last_look || gap_ends_at <= Moment::now() {
                 if self.lasts_until(gap_ends_at, stop).await {
-                    stop.notes().unwanted_at = Some(Moment::now());
+                    self.progress.end(End::Unwanted { at: Moment::now() });
                 }
                 break;
             }
@@ -144,30 +148,72 @@ impl StepBack {
             tokio::select! {
                 biased;
                 () = stop.fired() => return,
-                () = sleep_until(ends_at) => return,
+                () = sleep_until(ends_at) => return self.progress.end(End::OutOfTime),
                 _ = changes.changed() => {}
             }
         }
     }
 }
 
-/// The grants to other clients that the store has shown.
-#[derive(Default)]
-struct Turns {
-    count: u16,
+/// How far the step back after one release has come. If its caller gives up, another one can continue it.
+#[derive(Debug)]
+pub(crate) struct Progress(Mutex<State>);
+
+#[derive(Debug)]
+struct State {
+    /// The grants to other clients that the store has shown.
+    turns: u16,
     /// The last state, also if it was free. So a second grant counts even if it looks like the first.
     last: Inspection,
+    /// When the current gap has begun. `None` during a turn.
+    free_since: Option<Moment>,
+    end: Option<End>,
 }
 
-impl Turns {
+/// Why a step back has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum End {
+    /// The waiters have had their turns.
+    Served,
+    /// No other client has taken the lock for a whole gap.
+    Unwanted {
+        at: Moment,
+    },
+    OutOfTime,
+}
+
+impl Progress {
+    pub(crate) fn new(released_at: Moment) -> Self {
+        Self(Mutex::new(State { turns: 0, last: Inspection::default(), free_since: Some(released_at), end: None }))
+    }
+
+    pub(crate) fn turns(&self) -> u16 {
+        self.state().turns
+    }
+
+    pub(crate) fn ended(&self) -> Option<End> {
+        self.state().end
+    }
+
+    pub(crate) fn end(&self, end: End) {
+        self.state().end.get_or_insert(end);
+    }
+
     /// Returns whether `seen` is a new grant.
-    fn note(&mut self, seen: Inspection, stop: &Stop) -> bool {
-        let is_new = !seen.has_grant_of(&self.last);
-        if is_new && self.count > 0 {
+    fn note_holder(&self, seen: Inspection, stop: &Stop) -> bool {
+        let mut state = self.state();
+        let is_new = !seen.has_grant_of(&state.last);
+        if is_new && state.turns > 0 {
             stop.notes().changed_hands_at = Some(Moment::now());
         }
         stop.report_waiting();
-        *self = Self { count: self.count.saturating_add(is_new.into()), last: seen };
+        state.turns = state.turns.saturating_add(is_new.into());
+        state.last = seen;
+        state.free_since = None;
         is_new
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -9,7 +9,7 @@
 //! - A run is recorded only if its body and all its jobs have finished.
 //! - The actors leave nothing behind.
 //! - With only one short fault, they also make [`progress`].
-//! - A wait does not time out while its lock stays free.
+//! - A wait seldom times out while its lock stays free.
 //!
 //! The store is a model, so this finds no bugs in client libraries, sockets, scripts or parallel threads. It also
 //! leaves out the supervisor, sessions and wake-ups by message. `lock-redlock` has its own simulation.
@@ -68,7 +68,7 @@ fn one_short_fault_changes_only_how_long_the_calls_take() {
 }
 
 #[test]
-fn a_wait_does_not_time_out_while_its_lock_stays_free() {
+fn a_wait_seldom_times_out_while_its_lock_stays_free() {
     let simulation = Simulation::new(|seed, flaw, traced| World::new(seed, Plan::with_one_client, flaw, traced).run());
     simulation.with_seeds(quick_or_full(20, 500)).assert_sound();
 }

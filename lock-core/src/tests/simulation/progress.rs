@@ -143,12 +143,23 @@ impl Caller {
         try_join_all(modes.map(|mode| self.hold(lock.clone().with_mode(mode)))).await.map(drop)
     }
 
-    /// One task keeps taking the lock. Another has timeouts that suffice for that task's turn, but not for a gap.
+    /// One task keeps taking the lock. Another has timeouts that suffice for that task's turn, but not for a gap. So
+    /// a few calls fail, until the client has found that nobody uses its step backs.
     async fn hurry(&self, lock: &Lock) -> Result<()> {
+        /// At most one in each period.
+        const MOST_FAILURES: u32 = 3;
+
         let keep_taking = async |pauses: Range<u64>, timeouts: Range<u64>| {
+            let mut failures = 0;
             while self.log.now() < self.until {
                 pass(ms(fastrand::u64(pauses.clone()))).await;
-                let guard = lock.acquire_within(ms(fastrand::u64(timeouts.clone()))).await?;
+                let guard = match lock.acquire_within(ms(fastrand::u64(timeouts.clone()))).await {
+                    Err(error) if error.kind() == ErrorKind::TimedOut && failures < MOST_FAILURES => {
+                        failures += 1;
+                        continue;
+                    }
+                    guard => guard?,
+                };
                 let _work = self.log.begin(&guard, WorkKind::BareGuard);
                 pass(ms(10)).await;
             }
