@@ -4,7 +4,8 @@
 //! widens it. Further requests wait inside the connection, where their timeouts run and they delay the keep-alives.
 //!
 //! The client cannot read that window, and a slow server or disk does not fill it. So it sends everything at once,
-//! until a check beyond the smallest window is overdue. It then cancels such checks, and makes requests wait here.
+//! until a check is *stuck*: it has no answer, half a round trip after another check that was sent together with it.
+//! The client then cancels the checks beyond the smallest window, and makes requests wait here.
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,7 +16,7 @@ use futures_util::future::OptionFuture;
 use lock_core::Moment;
 use lock_core::backend::timeout;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::error::Failure;
 
@@ -25,11 +26,14 @@ const BYTES: u32 = 46 * 1024;
 /// With a shorter round trip nothing waits, because a server may then accept far more than [`BYTES`] in time.
 const SLOW: Duration = Duration::from_millis(250);
 
-/// After how many round trips a check is overdue. One that waits inside the connection needs two or more.
-const OVERDUE_ROUND_TRIPS: f64 = 1.5;
+/// Checks count as sent together within this part of a round trip.
+const TOGETHER: f64 = 0.125;
 
-/// The limit is a third of the bytes that were answered until then, because those may have filled two windows.
-const ANSWERED_PER_LIMIT: u64 = 3;
+/// The limit ends if a round trip is longer by this factor, because the server may have slowed down among the checks.
+const MUCH_SLOWER: f64 = 1.5;
+
+/// The limit is this part of the widest window that the answers have shown, and at least [`BYTES`].
+const USABLE_PERCENT: u64 = 70;
 
 /// A request stops waiting if no other request has got room for this many round trips.
 const STALLED_ROUND_TRIPS: u32 = 3;
@@ -43,18 +47,27 @@ pub(crate) struct Window {
     free: Semaphore,
     /// How often a request has got room.
     entered: AtomicU64,
-    /// The bytes of all checks that were answered.
-    answered: AtomicU64,
+    answered: watch::Sender<Answered>,
     round_trip: Mutex<Duration>,
     limit: watch::Sender<Option<Limit>>,
 }
 
-/// What an overdue check has shown about the window.
+/// What the answered checks have shown.
+#[derive(Clone, Copy, Debug, Default)]
+struct Answered {
+    last_sent_at: Option<Instant>,
+    /// A *burst* is the answers within half a round trip. Their checks have been in one window.
+    burst_ends_at: Option<Instant>,
+    burst_bytes: u64,
+    /// The largest burst since the cluster has become slow.
+    widest_window: u64,
+}
+
+/// What a stuck check has shown about the window.
 #[derive(Clone, Copy, Debug)]
 struct Limit {
     bytes: u64,
-    /// How long the check had waited.
-    overdue_after: Duration,
+    round_trip: Duration,
     /// When the server reopens the window that the cancelled checks have filled.
     drained_at: Instant,
 }
@@ -74,21 +87,21 @@ impl Window {
         Self {
             free: Semaphore::new(BYTES as usize),
             entered: AtomicU64::new(0),
-            answered: AtomicU64::new(0),
+            answered: watch::Sender::default(),
             round_trip: Mutex::default(),
             limit: watch::Sender::default(),
         }
     }
 
     /// Notes the answer to a small request, unless it may have waited behind cancelled checks. The limit ends if the
-    /// cluster is quick again, or so slow that the overdue check has shown nothing.
+    /// cluster is quick again, or [much slower](MUCH_SLOWER).
     pub(super) fn note_round_trip(&self, began: Instant) {
         if self.limit.borrow().is_some_and(|limit| began < limit.drained_at) {
             return;
         }
         let took = began.elapsed();
         *self.round_trip() = took;
-        let is_void = |limit: &mut Limit| took < SLOW || took >= limit.overdue_after;
+        let is_void = |limit: &mut Limit| took < SLOW || took >= limit.round_trip.mul_f64(MUCH_SLOWER);
         self.limit.send_if_modified(|limit| limit.take_if(is_void).is_some());
     }
 
@@ -116,15 +129,16 @@ impl Window {
     ) -> Result<T, Failure> {
         loop {
             let room = self.enter(bytes, deadline).await?;
+            let sent_at = Instant::now();
             tokio::select! {
                 biased;
                 answer = send() => {
                     if answer.is_ok() {
-                        self.answered.fetch_add(bytes as u64, Ordering::Relaxed);
+                        self.note_answer(bytes, sent_at);
                     }
                     return answer;
                 }
-                () = self.until_limited(), if matches!(room, Room::Unknown) => {}
+                () = self.until_limited(sent_at), if matches!(room, Room::Unknown) => {}
             }
         }
     }
@@ -174,19 +188,39 @@ impl Window {
         }
     }
 
-    /// Waits until the caller's check is overdue, or another one is.
-    async fn until_limited(&self) {
-        let round_trip = SLOW.max(*self.round_trip());
-        let overdue_after = round_trip.mul_f64(OVERDUE_ROUND_TRIPS);
-        let answered_before = self.answered.load(Ordering::Relaxed);
+    fn note_answer(&self, bytes: usize, sent_at: Instant) {
+        let (now, round_trip) = (Instant::now(), *self.round_trip());
+        self.answered.send_modify(|answered| {
+            answered.last_sent_at = answered.last_sent_at.max(Some(sent_at));
+            if answered.burst_ends_at < Some(now) {
+                answered.burst_ends_at = Some(now + round_trip / 2);
+                answered.burst_bytes = 0;
+            }
+            answered.burst_bytes += bytes as u64;
+            answered.widest_window =
+                if round_trip < SLOW { 0 } else { answered.widest_window.max(answered.burst_bytes) };
+        });
+    }
+
+    /// Waits until the caller's check is stuck, or another one is.
+    async fn until_limited(&self, sent_at: Instant) {
         let mut limits = self.limit.subscribe();
-        if timeout(overdue_after, limits.wait_for(Option::is_some)).await.is_ok() {
-            return;
+        tokio::select! {
+            biased;
+            _ = limits.wait_for(Option::is_some) => {}
+            limit = self.until_stuck(sent_at) => drop(self.limit.send_replace(Some(limit))),
         }
-        let answered = self.answered.load(Ordering::Relaxed).wrapping_sub(answered_before);
-        let bytes = (answered / ANSWERED_PER_LIMIT).max(BYTES.into());
-        let drained_at = Instant::now() + round_trip.mul_f64(OVERDUE_ROUND_TRIPS.ceil() - OVERDUE_ROUND_TRIPS);
-        self.limit.send_replace(Some(Limit { bytes, overdue_after, drained_at }));
+    }
+
+    async fn until_stuck(&self, sent_at: Instant) -> Limit {
+        let round_trip = SLOW.max(*self.round_trip());
+        let mut answers = self.answered.subscribe();
+        let was_sent_together = |other: Instant| other + round_trip.mul_f64(TOGETHER) >= sent_at;
+        // This cannot fail, because `self` has the sender.
+        let _ = answers.wait_for(|answered| answered.last_sent_at.is_some_and(was_sent_together)).await;
+        sleep(round_trip / 2).await;
+        let bytes = (answers.borrow().widest_window * USABLE_PERCENT / 100).max(BYTES.into());
+        Limit { bytes, round_trip, drained_at: Instant::now() + round_trip / 2 }
     }
 
     fn round_trip(&self) -> MutexGuard<'_, Duration> {
@@ -197,7 +231,6 @@ impl Window {
 #[cfg(test)]
 mod tests {
     use futures_util::future::{join, join_all};
-    use tokio::time::sleep;
 
     use super::*;
 
@@ -252,6 +285,23 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn checks_that_are_late_together_set_no_limit() {
+        let link = Link::slow(100).await;
+        link.measure(ROUND_TRIP / 4).await;
+        assert_eq!(link.check(&[5; 20]).await, [Some(4); 20]);
+        assert_eq!(link.limit(), None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_check_that_only_looks_stuck_leaves_most_of_the_window_that_is_known() {
+        let link = Link::slow(100).await;
+        link.check(&[60; 20]).await;
+        let late = || async { join(link.request(), sleep(ROUND_TRIP * 2)).await.0 };
+        join(link.check(&[60]), link.window.check(BYTES as usize, None, late)).await.1.unwrap();
+        assert_eq!(link.limit(), Some(14));
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn a_full_window_gets_a_queue_and_it_skips_what_would_be_too_late() {
         let link = Link::slow(1).await;
         assert_eq!(link.check(&[1, 10, 60]).await, [Some(4), None, Some(10)]);
@@ -262,8 +312,8 @@ mod tests {
     async fn a_wider_window_gets_a_greater_limit() {
         let link = Link::slow(12).await;
         assert!(link.check(&[60; 30]).await.iter().all(Option::is_some));
-        assert_eq!(link.limit(), Some(4));
-        assert_eq!(link.check(&[60; 5]).await, [4, 4, 4, 4, 8].map(Some));
+        assert_eq!(link.limit(), Some(8));
+        assert_eq!(link.check(&[60; 9]).await, [4, 4, 4, 4, 4, 4, 4, 4, 8].map(Some));
     }
 
     #[tokio::test(start_paused = true)]

@@ -62,7 +62,7 @@ async fn checks_that_exceed_the_window_wait_and_are_not_sent_too_late() {
     let held = acquire(&etcd, &renewed_claim("a", secs(600))).await;
     let stuck = acquire(&etcd, &renewed_claim("b", secs(600))).await;
     proxy.set_delay(Direction::ToClient, Duration::from_millis(300));
-    let _overdue = proxy.when(Request::command("Txn").with_part("p/b/")).hold_reply();
+    let _stuck = proxy.when(Request::command("Txn").with_part("p/b/")).hold_reply();
     let renewals = [&held, &stuck, &held].map(|grant| [Renew::new(grant, grant.ttl); KEYS_PER_CHECK]);
     let mut batch = renewals.concat();
     batch[..2 * KEYS_PER_CHECK].iter_mut().for_each(|renew| renew.deadline = Some(Moment::now()));
@@ -84,8 +84,13 @@ async fn a_release_takes_its_share_of_the_window() {
         reply.seen().await;
         let mut late = Renew::new(&second, second.ttl);
         late.deadline = Some(Moment::now());
-        let _overdue = proxy.when(Request::command("Txn")).hold_reply();
-        assert_eq!(soon(etcd.renew(&[late])).await.remove(0).unwrap_err().kind(), ErrorKind::Unavailable);
+        let (late, stuck) = ([late], proxy.when(Request::command("Txn")).hold_reply());
+        let (mut answers, overtaking) = tokio::join!(soon(etcd.renew(&late)), async {
+            stuck.seen().await;
+            renew(&etcd, &second).await
+        });
+        assert_eq!(answers.remove(0).unwrap_err().kind(), ErrorKind::Unavailable);
+        overtaking.unwrap();
         reply.release();
     });
     assert_eq!(released.unwrap(), Release::Released);
