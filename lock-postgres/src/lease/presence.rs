@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use lock_core::backend::wait::MAX_FLOOR;
 use lock_core::backend::{Claim, Replacement};
+use lock_core::cli::RECORD_SEPARATOR;
 use lock_core::{Effect, Error, ErrorKind, Moment};
 use sqlx::error::DatabaseError;
 
@@ -15,7 +16,7 @@ use crate::error::sqlstate;
 use crate::wire::connections::Connections;
 use crate::wire::value::Value;
 
-/// No claim is refused sooner, because its program may then create the tables. Each waiter must have missed them first.
+/// The outage lasts at least this long, so that every waiter finds the tables gone before a program creates them.
 const SHORTEST_OUTAGE: Duration = MAX_FLOOR.saturating_add(Duration::from_secs(2));
 
 /// Whether this client has seen its tables, and when it has found them gone.
@@ -79,7 +80,9 @@ impl Presence {
     /// the loss, whoever has created them again.
     pub(super) fn too_soon_for(&self, claim: &Claim) -> Option<Error> {
         let left = self.state().lost_at?.saturating_add(claim.lease.ttl()).remaining();
-        (!left.is_zero()).then(|| {
+        // The record of a run has no holder that works. And its job may already have run under the new tables.
+        let is_record = claim.key.as_str().contains(RECORD_SEPARATOR);
+        (!left.is_zero() && !is_record).then(|| {
             let message = format!(
                 "the tables of the locks were dropped, and an earlier holder may still be working; try again in {}s",
                 left.as_secs() + 1

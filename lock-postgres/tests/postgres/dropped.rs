@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use lock_core::backend::wait::MAX_FLOOR;
 use lock_core::backend::{Backend as _, Renew, Stop};
-use lock_core::{ErrorKind, Mode, Moment, Release};
+use lock_core::{ErrorKind, Mode, Moment, Release, Result};
 use lock_postgres::{Lease, LeaseOptions};
 use lock_testkit::support::{TEST_LIMIT, acquire, eventually, renewed_claim};
 
@@ -86,11 +86,12 @@ async fn a_client_that_has_missed_its_tables_waits_for_its_ttl_whoever_creates_t
             }
             fixture.lease().await.migrate().await.unwrap();
             skip(HOUR / 2).await;
-            for refused in [lease.try_acquire(&claim()).await, lease.acquire(&claim(), &Stop::new()).await] {
-                let kind = refused.map(drop).map_err(|error| error.kind());
-                assert_eq!(kind, Err(ErrorKind::Unavailable), "{call}, {mode:?}, {has_pooler}");
-            }
+            let kind = |answer: Result<_>| answer.map(drop).map_err(|error| error.kind());
+            let case = format!("{call}, {mode:?}, {has_pooler}");
+            assert_eq!(kind(lease.try_acquire(&claim()).await), Err(ErrorKind::Unavailable), "{case}");
+            assert_eq!(kind(lease.acquire(&claim(), &Stop::new()).await), Err(ErrorKind::Unavailable), "{case}");
             acquire(&lease, &renewed_claim(&format!("{call} briefly"), HOUR / 2)).await;
+            acquire(&lease, &renewed_claim(&format!("{call}#hasp-once:1"), HOUR)).await;
             skip(HOUR / 2).await;
             acquire(&lease, &claim()).await;
         }
