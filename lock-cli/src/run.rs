@@ -92,8 +92,8 @@ pub(crate) struct Options {
     #[arg(long, conflicts_with = "min_hold")]
     restart: bool,
     /// Wait for a store that is down or full when hasp starts, instead of exiting with 69. With --restart, hasp waits
-    /// for ever. Otherwise it waits until --wait is over, or else for 3 minutes, and the wait for the lock gets only the
-    /// rest of --wait. With --at-most-once, it waits no longer than --keep.
+    /// for ever. Otherwise it waits until --wait is over, or else for 3 minutes, and the wait for the lock gets only
+    /// the rest of --wait. With --at-most-once, it waits no longer than --keep.
     #[arg(long)]
     wait_for_store: bool,
     /// Run one string with `sh -c`.

@@ -163,9 +163,9 @@ impl Lock {
     /// - Kubernetes fails, and the kubeconfig now has another server, CA or login.
     /// - The tables in PostgreSQL are gone. `lock-any` creates them again instead.
     ///
-    /// That counts as an outage for one ttl, so that the leases of the old store end. Afterwards calls fail with
-    /// `Rejected`. End the program then, and let a service manager restart it. Only a running client waits for the old
-    /// leases. A new one cannot know that the store has lost them.
+    /// That counts as an outage for one ttl, and on PostgreSQL for at least 10 s, so that the leases of the old store
+    /// end. Afterwards calls fail with `Rejected`. End the program then, and let a service manager restart it. Only a
+    /// running client waits for the old leases. A new one cannot know that the store has lost them.
     ///
     /// # Errors
     ///
@@ -360,7 +360,7 @@ impl Lock {
     /// too, and are also logged. So do `Rejected` and `Backend`, until the candidate has led or waited. From then on it
     /// returns them only if a restart could help:
     ///
-    /// - The store [was replaced](Lock#when-a-waiter-gives-up), and one ttl has passed.
+    /// - The store [was replaced](Lock#when-a-waiter-gives-up), and its leases have ended.
     /// - A login or a certificate has been refused for 3 minutes, and the client cannot read a new one.
     ///
     /// End the program then, and let a service manager restart it. The call never returns `Lost`, `TimedOut` or an

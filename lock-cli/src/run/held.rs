@@ -75,8 +75,8 @@ impl Held {
 
     /// Releases the locks after `delay`. Without a delay, it waits for the store for at most `limit`.
     ///
-    /// `kept_here` means that this process holds the locks during the delay. A missing lock then does not count as
-    /// lost, because it may have been lost after the command.
+    /// `kept_here` means that this process holds the locks during the delay. A lock that goes missing in that time
+    /// does not count as lost, because the command has ended.
     pub(super) async fn release(self, delay: Duration, kept_here: bool, limit: Duration) -> Found {
         let releases = self.set.into_guards().into_iter().map(async |guard| {
             let (key, deadline) = (guard.key().clone(), guard.deadline());

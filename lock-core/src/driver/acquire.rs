@@ -209,7 +209,9 @@ impl<'a> Acquisition<'a> {
             || driver.queue.holders(&claim.key, 1).iter().any(|held| held.grant.claim.owner == claim.owner);
         let step_back = contest.step_back(&driver.backend, &claim.key, self.owner.is_some(), timeouts.gives_up_at());
         if let Some((step_back, allowance)) = step_back.filter(|_| !is_re_entry()) {
-            allowance.into_iter().for_each(|allowance| self.entry().note_step_back(allowance));
+            if let Some(allowance) = allowance {
+                self.entry().note_step_back(allowance);
+            }
             // The store has just answered our release. So a timeout now means contention, not an outage.
             if contest.may_outlast_task() && now < step_back.released_at.saturating_add(step_back.gap) {
                 stop.report_waiting();

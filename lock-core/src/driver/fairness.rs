@@ -107,15 +107,15 @@ enum Heeded {
     None,
 }
 
-/// A time in which the waiters are not worth the failure of a local task.
+/// A time after an unused step back, in which no local task should fail because of the waiters.
 #[derive(Clone, Copy, Debug)]
 struct Rest {
     since: Moment,
     length: Duration,
 }
 
-/// The time that a step back may take. No task should give up on a lock that stays free, so it is at most half of the
-/// time that is left to the caller, and to each task behind it in the local queue.
+/// The time that a step back may take: at most half of what is left of each timeout that it [heeds](Heeded). So those
+/// tasks do not give up on a lock that stays free.
 #[derive(Debug)]
 pub(super) struct Allowance {
     ends_at: watch::Sender<Moment>,
@@ -277,7 +277,9 @@ impl Contest {
         // Without messages the client polls, which costs many requests, and no release counts it as a waiter.
         let ends_at = if has_messages { Moment::NEVER } else { Moment::now().saturating_add(PERIOD / 2) };
         let allowance = Allowance { ends_at: watch::Sender::new(ends_at), round_trip: self.round_trip };
-        gives_up_at.filter(|_| self.heeded != Heeded::None).inspect(|end| allowance.leave_time_before(*end));
+        if let Some(end) = gives_up_at.filter(|_| self.heeded != Heeded::None) {
+            allowance.leave_time_before(end);
+        }
         if allowance.is_used_up() {
             return None;
         }
@@ -307,7 +309,7 @@ impl Contest {
     fn owes_step_back(&self) -> bool {
         self.progress.as_ref().is_some_and(|progress| match progress.ended() {
             Some(End::Served | End::Unwanted { .. }) => false,
-            // Otherwise it has had half of the caller's time, and a repeat would get no more.
+            // A repeat gets more time only if the tasks behind the caller may have shortened this one.
             Some(End::OutOfTime) => self.heeded == Heeded::All,
             // The caller had no time for it. Such calls starve a waiter only if they follow each other without a pause.
             None => self.has_backlog(),
@@ -319,7 +321,7 @@ impl Contest {
     }
 
     fn is_recent(&self, now: Moment) -> bool {
-        // Such a rest must outlast turns that are longer than a period.
+        // A rest that saves step backs must outlast turns that are longer than a period.
         let saves_step_backs = self.rest.is_some() && self.waiters.are_assumed;
         now < self.released_at.saturating_add(if saves_step_backs { LONGEST_REST } else { PERIOD })
     }

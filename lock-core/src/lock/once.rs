@@ -173,7 +173,7 @@ impl Once {
                 self.driver().report.run_unrecorded(&self.job.key, &error);
             }
         }
-        // A lease that has expired during an outage was held for the whole work. One that the store has lost may not be.
+        // If the store has lost the lock, another client may have held it during the work. A mere expiry came after it.
         if guard.is_held() || guard.lost().await == LossReason::NotHeld {
             guard.run(async |_| ()).await?;
         }

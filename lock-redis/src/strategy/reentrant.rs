@@ -78,7 +78,8 @@ impl Reentrant {
     async fn busy_if_expiring(&self, key: &LockKey) -> Result<Attempt> {
         match self.connection.transport().command::<i64>(redis::cmd("PTTL").arg(key.as_str())).await {
             Ok(clash::NO_TTL) => Err(clash::error("acquire", key)),
-            // If the hash has gone meanwhile, a waiter tries again at once.
+            // The hash has gone meanwhile, so a waiter tries again at once.
+            Ok(..0) => Ok(Attempt::Busy { remaining: answer::remaining(1) }),
             Ok(pttl) => {
                 self.clash_warning.call_once(clash::warn);
                 Ok(Attempt::Busy { remaining: answer::remaining(pttl.max(1)) })

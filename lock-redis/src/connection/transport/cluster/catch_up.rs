@@ -30,8 +30,8 @@ struct Vote {
 }
 
 impl Cluster {
-    /// Sends `request` after the catch-up, or beside it if that is slow. So a slow cluster costs one round trip, and not
-    /// two. The caller must then check that the node which has answered is still the master.
+    /// Sends `request` after the catch-up, or beside it if that is slow. So a slow cluster costs one round trip, and
+    /// not two. The caller must then check that the node which has answered is still the master.
     pub(super) async fn with_catch_up<T>(
         &self,
         request: impl Future<Output = Result<T, Failure>>,

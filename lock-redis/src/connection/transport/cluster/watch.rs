@@ -25,7 +25,7 @@ use crate::wire::address::Address;
 /// Two masters are asked within a second, because one of them may be the old one.
 const INTERVAL: Duration = Duration::from_millis(400);
 
-/// The interval of an idle client. Its checks find dropped connections, slow nodes and new masters before a request does.
+/// The interval of an idle client. Its checks find dropped connections, slow nodes and new masters early.
 const IDLE_INTERVAL: Duration = Duration::from_secs(3);
 
 /// How long the checks stay frequent after a request. If they pause for this long, the next request must catch up.
