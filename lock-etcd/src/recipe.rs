@@ -314,9 +314,7 @@ pub(crate) async fn delete(endpoints: &Endpoints, key: &[u8], revision: i64) -> 
 async fn delete_all(endpoints: &Endpoints, keys: &[(&[u8], i64)]) -> Result<bool, Failure> {
     // Each key is sent twice: in its comparison and in its deletion.
     let bytes = keys.iter().map(|(key, _)| 2 * (key.len() + BYTES_PER_OPERATION)).sum();
-    // A late release still frees the lock.
-    let no_deadline = None;
-    let _room = endpoints.window().enter(bytes, no_deadline).await?;
+    let _room = endpoints.window().room_for_release(bytes).await;
     let delete = endpoints.txn(|| {
         let ours = keys.iter().map(|&(key, revision)| Compare::create_revision(key, CompareOp::Equal, revision));
         let deletes = keys.iter().map(|&(key, _)| TxnOp::delete(key, None));

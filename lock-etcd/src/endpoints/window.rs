@@ -3,9 +3,12 @@
 //! HTTP/2 lets a client send only a *window* of bytes in each round trip of the network: 64 KiB, unless the server
 //! widens it. Further requests wait inside the connection, where their timeouts run and they delay the keep-alives.
 //!
-//! The client cannot read that window, and a slow server or disk does not fill it. So it sends everything at once,
-//! until a check is *stuck*: it has no answer, half a round trip after another check that was sent together with it.
-//! The client then cancels the checks beyond the smallest window, and makes requests wait here.
+//! The client cannot read that window, and a slow server or disk does not fill it. So it sends all checks at once,
+//! until one is *stuck*: it has no answer, half a round trip after a check that was sent with it or later. The client
+//! then cancels the checks beyond the smallest window, and makes them wait here. This relies on the keep-alive of a
+//! session, whose answer starts many checks together.
+//!
+//! A release cannot be cancelled and sent again, so it always waits for room in the window that is known.
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -56,7 +59,7 @@ pub(crate) struct Window {
 #[derive(Clone, Copy, Debug, Default)]
 struct Answered {
     last_sent_at: Option<Instant>,
-    /// A *burst* is the answers within half a round trip. Their checks have been in one window.
+    /// A *burst* is the answers within half a round trip. Their checks have probably been in one window.
     burst_ends_at: Option<Instant>,
     burst_bytes: u64,
     /// The largest burst since the cluster has become slow.
@@ -72,9 +75,9 @@ struct Limit {
     drained_at: Instant,
 }
 
-/// How a request may be sent. Keep this until the request has ended.
+/// How a check may be sent. Keep this until the check has ended.
 #[derive(Debug)]
-pub(crate) enum Room<'a> {
+enum Room<'a> {
     Enough {
         _permit: Option<SemaphorePermit<'a>>,
     },
@@ -102,7 +105,9 @@ impl Window {
         let took = began.elapsed();
         *self.round_trip() = took;
         let is_void = |limit: &mut Limit| took < SLOW || took >= limit.round_trip.mul_f64(MUCH_SLOWER);
-        self.limit.send_if_modified(|limit| limit.take_if(is_void).is_some());
+        if self.limit.send_if_modified(|limit| limit.take_if(is_void).is_some()) {
+            self.answered.send_modify(|answered| answered.widest_window = 0);
+        }
     }
 
     /// Sends a keep-alive, and sends it again if it has probably been stuck behind checks.
@@ -143,17 +148,25 @@ impl Window {
         }
     }
 
-    /// While there is a limit, waits for room for a request of this size.
+    /// Waits for room for a release of this size. Keep the result until the request has ended.
+    pub(crate) async fn room_for_release(&self, bytes: usize) -> Option<SemaphorePermit<'_>> {
+        if *self.round_trip() < SLOW {
+            return None;
+        }
+        let window = self.limit.borrow().map_or_else(|| self.usable_bytes(), |limit| limit.bytes);
+        self.wait_for_room(permits_for(bytes, window)).await
+    }
+
+    /// While there is a limit, waits for room for a check of this size.
     ///
     /// It then fails if the answer would probably come after `deadline`. That leaves the room to a request that can
     /// still be in time.
-    pub(crate) async fn enter(&self, bytes: usize, deadline: Option<Moment>) -> Result<Room<'_>, Failure> {
+    async fn enter(&self, bytes: usize, deadline: Option<Moment>) -> Result<Room<'_>, Failure> {
         if *self.round_trip() < SLOW {
             return Ok(Room::Enough { _permit: None });
         }
         let limit = self.limit.borrow().map(|limit| limit.bytes);
-        let share = (bytes as u64).saturating_mul(BYTES.into()).div_ceil(limit.unwrap_or_else(|| BYTES.into()));
-        let permits = u32::try_from(share).unwrap_or(BYTES).min(BYTES);
+        let permits = permits_for(bytes, limit.unwrap_or_else(|| BYTES.into()));
         if limit.is_none() {
             let permit = self.free.try_acquire_many(permits).ok();
             return Ok(if permit.is_some() { Room::Enough { _permit: permit } } else { Room::Unknown });
@@ -219,13 +232,22 @@ impl Window {
         // This cannot fail, because `self` has the sender.
         let _ = answers.wait_for(|answered| answered.last_sent_at.is_some_and(was_sent_together)).await;
         sleep(round_trip / 2).await;
-        let bytes = (answers.borrow().widest_window * USABLE_PERCENT / 100).max(BYTES.into());
-        Limit { bytes, round_trip, drained_at: Instant::now() + round_trip / 2 }
+        Limit { bytes: self.usable_bytes(), round_trip, drained_at: Instant::now() + round_trip / 2 }
+    }
+
+    fn usable_bytes(&self) -> u64 {
+        (self.answered.borrow().widest_window * USABLE_PERCENT / 100).max(BYTES.into())
     }
 
     fn round_trip(&self) -> MutexGuard<'_, Duration> {
         self.round_trip.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// The share of a request in a `window` of so many bytes.
+fn permits_for(bytes: usize, window: u64) -> u32 {
+    let share = (bytes as u64).saturating_mul(BYTES.into()).div_ceil(window);
+    u32::try_from(share).unwrap_or(BYTES).min(BYTES)
 }
 
 #[cfg(test)]
@@ -337,6 +359,21 @@ mod tests {
         };
         join(link.check(&[1; 3]), link.window.keep_alive(send)).await.1.unwrap();
         assert_eq!(*sent.lock().unwrap(), [0, 8]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn releases_use_only_the_window_that_checks_have_shown() {
+        let link = Link::slow(100).await;
+        for (checks, round_trips) in [(0, 6), (20, 1)] {
+            link.check(&vec![60; checks]).await;
+            let began = Instant::now();
+            let release = async |_| {
+                let _room = link.window.room_for_release(BYTES as usize).await;
+                link.request().await.unwrap();
+            };
+            join_all((0..6).map(release)).await;
+            assert_eq!(began.elapsed(), ROUND_TRIP * round_trips);
+        }
     }
 
     #[tokio::test(start_paused = true)]
