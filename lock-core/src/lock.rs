@@ -360,7 +360,7 @@ impl Lock {
     /// too, and are also logged. So do `Rejected` and `Backend`, until the candidate has led or waited. From then on it
     /// returns them only if a restart could help:
     ///
-    /// - The store [was replaced](Lock#when-a-waiter-gives-up), and its leases have ended.
+    /// - The store [was replaced](Lock#when-a-waiter-gives-up), and the outage of about one ttl is over.
     /// - A login or a certificate has been refused for 3 minutes, and the client cannot read a new one.
     ///
     /// End the program then, and let a service manager restart it. The call never returns `Lost`, `TimedOut` or an

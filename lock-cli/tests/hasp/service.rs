@@ -6,7 +6,7 @@ use std::time::Duration;
 use lock_any::Connector;
 use lock_core::{Advice, ErrorKind, Lease, Locks, Login, Options, Remedy, Secrets};
 use lock_testkit::fault::WrongAddress;
-use lock_testkit::support::{TEST_LIMIT, eventually};
+use lock_testkit::support::{TEST_LIMIT, eventually_within};
 use lock_testkit::{Certificates, PostgresServer, RedisNodes, RedisServer, TempFolder};
 use serde_json::json;
 
@@ -79,7 +79,7 @@ async fn a_program_that_uses_only_once_creates_lost_tables_again() {
         };
         server.query("DROP SCHEMA public CASCADE; CREATE SCHEMA public").unwrap();
         assert!(tick().await.unwrap_err().is_temporary());
-        eventually("a tick works", async || {
+        eventually_within(TEST_LIMIT * 10, "a tick works", async || {
             tokio::time::pause();
             tokio::time::advance(Duration::from_secs(5)).await;
             tokio::time::resume();

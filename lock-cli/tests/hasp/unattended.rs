@@ -27,7 +27,7 @@ fn a_job_that_drops_the_table_of_its_lock_has_lost_it() {
 #[test]
 fn a_scheduled_job_that_drops_the_table_of_its_lock_has_lost_it_too() {
     let server = PostgresServer::start().unwrap();
-    let mut command = hasp(&server.url(), "run k --ttl 9s --at-least-once 1 --keep 1d -c");
+    let mut command = hasp(&server.url(), "run k --ttl 18s --at-least-once 1 --keep 1d -c");
     let mut job = Running::start(command.arg("echo runs; cat").stdin(Stdio::piped()));
     assert_eq!(job.line(), "runs");
     server.query(RESET).unwrap();

@@ -173,7 +173,7 @@ impl Once {
                 self.driver().report.run_unrecorded(&self.job.key, &error);
             }
         }
-        // If the store has lost the lock, another client may have held it during the work. A mere expiry came after it.
+        // A lease that merely expired covered the whole work. But one that the store has lost may have had a rival.
         if guard.is_held() || guard.lost().await == LossReason::NotHeld {
             guard.run(async |_| ()).await?;
         }

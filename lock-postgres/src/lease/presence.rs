@@ -16,7 +16,7 @@ use crate::error::sqlstate;
 use crate::wire::connections::Connections;
 use crate::wire::value::Value;
 
-/// The outage lasts at least this long, so that every waiter finds the tables gone before a program creates them.
+/// The outage lasts at least this long, so that every waiter finds the tables gone before this client creates them.
 const SHORTEST_OUTAGE: Duration = MAX_FLOOR.saturating_add(Duration::from_secs(2));
 
 /// Whether this client has seen its tables, and when it has found them gone.
@@ -80,7 +80,7 @@ impl Presence {
     /// the loss, whoever has created them again.
     pub(super) fn too_soon_for(&self, claim: &Claim) -> Option<Error> {
         let left = self.state().lost_at?.saturating_add(claim.lease.ttl()).remaining();
-        // The record of a run has no holder that works. And its job may already have run under the new tables.
+        // A record excludes no work, so waiting protects nothing. And its job may already have run.
         let is_record = claim.key.as_str().contains(RECORD_SEPARATOR);
         (!left.is_zero() && !is_record).then(|| {
             let message = format!(

@@ -130,9 +130,10 @@ async fn a_request_does_not_wait_for_a_slow_catch_up_but_its_answer_does() {
     let know_it = || others().all(|other| other == at + 3 || names(&cluster[other], new));
     eventually("the other nodes know the new master", async || know_it()).await;
 
-    let (claim, sent) = (fixed_claim("{a}after", LONG), proxies[at].count("EVALSHA"));
+    let scripts = || proxies.iter().map(|proxy| proxy.count("EVALSHA")).sum::<u64>();
+    let (claim, sent) = (fixed_claim("{a}after", LONG), scripts());
     let (answer, ()) = tokio::join!(token.try_acquire(&claim), async {
-        eventually("the request is sent", async || proxies[at].count("EVALSHA") > sent).await;
+        eventually("the request is sent", async || scripts() > sent).await;
         late_replies.iter().for_each(Armed::release);
     });
     // A master that knows of its successor redirects the request.
