@@ -285,3 +285,15 @@ fn causes<'a>(error: &'a (dyn StdError + 'static)) -> impl Iterator<Item = &'a (
         None => error.source(),
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_write_that_gets_a_504_may_have_been_applied() {
+        let problem = Problem::of_answer(StatusCode::GATEWAY_TIMEOUT, b"", "the server", "jobs", Effect::Unknown);
+        let error = problem.into_error("acquire", None);
+        assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::Unknown));
+    }
+}

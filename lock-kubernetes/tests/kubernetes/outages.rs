@@ -40,8 +40,9 @@ async fn a_write_that_is_applied_after_its_504_is_found_again() {
     );
     for error in [first.unwrap_err(), second.unwrap_err(), third.unwrap_err(), fourth.unwrap_err()] {
         assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::Unknown), "{error:?}");
-        // An old server may close the connection instead.
-        assert!(error.to_string().contains("answered 504") || namespace.minor_version() < 29, "{error:?}");
+        // Two timers of the server race. If the second finds that the first has begun the 504, it ends the connection.
+        let message = error.to_string();
+        assert!(message.contains("answered 504") || message.contains("was lost"), "{error:?}");
     }
     assert_eq!(versions(), before);
     late.release();
