@@ -13,10 +13,10 @@ interop() {
     "$TARGET/debug/lock-interop" "$@"
 }
 
-# This is not a part of `./x check`, which needs no Python.
+# This is not a part of `./x check`, which needs no Python. The trial of the template for PostgreSQL also uses psycopg.
 check_python() {
     local python=$HASP_INTEROP/redis-py/bin/python files=(examples/*.py testing/interop/drivers/redis-py/*.py)
-    "$python" -m pip --disable-pip-version-check install --quiet ruff==0.17.8 mypy==2.5.0 &&
+    "$python" -m pip --disable-pip-version-check install --quiet ruff==0.17.8 mypy==2.5.0 'psycopg[binary]==3.3.11' &&
         "$python" -m ruff check --no-cache "${files[@]}" &&
         "$python" -m mypy --strict --cache-dir "$HASP_INTEROP/mypy" "${files[@]}"
 }

@@ -32,7 +32,7 @@ use crate::servers::ServerOptions;
 ///
 /// The faults are S01, S04, S07, S07+f, S11, S18, S19, S33 and S36. For example, in S07 the holder is paused past its
 /// deadline, and then writes. The command `list` describes the steps of each fault. With --full, all faults are played.
-/// With --driver or --peers, the faults also include S04, S29, S31, S52, S59 and S67, even with --quick.
+/// With --driver or --peers, all faults for drivers are played, even with --quick.
 ///
 /// In a clone, a missing server is installed. If that fails, the other stores are compared, and the report says how to
 /// add it. That is an error only if --strategy names one of its strategies. Without a clone, use --stores to leave it

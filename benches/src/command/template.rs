@@ -2,11 +2,12 @@ use clap::{Args, ValueEnum};
 
 /// Print a driver to start from: a small program that acquires and releases a lock on command.
 ///
-/// Each template wraps a real library on Redis, and its first lines say how to run it. Put in the calls of your own
-/// lock, and pass the program to `faults --driver`.
+/// The template of a language wraps a real library on Redis. Put in the calls of your own lock, and pass the program to
+/// `faults --driver`. The template of a store has a short lock of its own, which passes `--strict`. The first lines of
+/// each template say how to run it.
 #[derive(Debug, Args)]
 pub(crate) struct Template {
-    /// The language of your lock.
+    /// The language of your lock, or the store of a lock to copy.
     language: Language,
 }
 
@@ -22,6 +23,10 @@ enum Language {
     Go,
     /// Around Redisson.
     Java,
+    /// A sound lock for one Redis, in Python.
+    Redis,
+    /// A sound lock in a table of PostgreSQL, in Python.
+    Postgres,
 }
 
 impl Template {
@@ -32,6 +37,8 @@ impl Template {
             Language::Node => include_str!("../../../testing/interop/drivers/node-redlock/driver.mjs"),
             Language::Go => include_str!("../../../testing/interop/drivers/redsync/main.go"),
             Language::Java => include_str!("../../../testing/interop/drivers/redisson/Driver.java"),
+            Language::Redis => include_str!("../../../examples/redis_lock.py"),
+            Language::Postgres => include_str!("../../../examples/postgres_lock.py"),
         }
     }
 }

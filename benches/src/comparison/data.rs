@@ -100,6 +100,11 @@ impl Comparison {
         self.strict && !self.verdicts.iter().all(Verdict::passes)
     }
 
+    /// Whether the run has checked one lock of the user and nothing else, so that its verdict is the whole result.
+    pub(crate) const fn has_only_a_verdict(&self) -> bool {
+        self.strategies.len() == 1 && self.verdicts.len() == 1
+    }
+
     pub(crate) fn verdict(&self, strategy: &str) -> Option<&Verdict> {
         self.verdicts.iter().find(|verdict| verdict.strategy == strategy)
     }

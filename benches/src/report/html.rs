@@ -59,13 +59,13 @@ pub(crate) fn html(run: &Comparison) -> String {
             body {
                 @if run.verdicts.is_empty() { a.skip href="#verdict" { "Skip to the verdict" } }
                 (hatching())
-                header {
+                header #top {
                     h1 { (title) }
                     p.run { (about_run(run)) }
                     (warnings(run))
                     @if let Some(warning) = findings.noise() { p.warning { (warning) } }
                     @for verdict in &run.verdicts { (own_lock::verdict(findings, verdict)) }
-                    (overview::overview(findings))
+                    @if !run.has_only_a_verdict() { (overview::overview(findings)) }
                     @for note in super::drivers::notes(findings) { p.note { (note) } }
                     @if run.verdicts.is_empty() {
                         p.claim { @for sentence in advice::claim(findings) { (text(&sentence)) " " } }
@@ -103,12 +103,14 @@ fn sections(findings: &Findings<'_>) -> Vec<Section> {
         sections.push(section("cost", "Cost", cost::cost(findings)));
     }
     if !run.faults.is_empty() {
-        sections.push(section("faults", "Faults", matrix::matrix(findings)));
+        if !run.has_only_a_verdict() {
+            sections.push(section("faults", "Faults", matrix::matrix(findings)));
+        }
         sections.push(section("time-lines", "Time lines", timelines::timelines(findings)));
     }
     sections.push(section("method", "Method and environment", method::method(findings)));
     let circumstances = circumstances::of_verdict(findings);
-    if !circumstances.is_empty() {
+    if !circumstances.is_empty() && !run.has_only_a_verdict() {
         sections.push(section("otherwise", "What would change the verdict", verdict::otherwise(&circumstances)));
     }
     sections

@@ -35,7 +35,9 @@ impl<'a> Overview<'a> {
         let run = findings.run;
         let mut faults: Vec<_> = run.scenarios.iter().collect();
         let has_drivers = run.strategies.iter().any(|strategy| strategy.driver);
-        let columns: &[&str] = if has_drivers { &driver::SCENARIOS } else { &REPRESENTATIVE_FAULTS };
+        // A terminal has no room for all faults of a driver.
+        let of_drivers = driver::SCENARIOS.into_iter().filter(|id| !driver::FAIL_ONLY_IF_BROKEN.contains(id));
+        let columns = if has_drivers { of_drivers.collect() } else { REPRESENTATIVE_FAULTS.to_vec() };
         if faults.len() > columns.len() {
             faults.sort_by_key(|info| !columns.contains(&&*info.id));
             faults.truncate(columns.len());

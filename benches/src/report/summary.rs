@@ -18,7 +18,7 @@ pub(crate) fn summary(run: &Comparison) -> String {
     let left_out = run.left_out.iter().map(|sentence| format!("Left out: {sentence}"));
     let warnings = left_out.chain(drivers::warnings(run)).chain(findings.noise());
     document.lines(warnings.flat_map(|line| wrap(line.split(' '), " ", COLUMNS)));
-    own_lock::write(&mut document, run);
+    own_lock::write(&mut document, &findings);
     let mut summary = document.into_text();
     if !run.verdicts.is_empty() {
         summary.push('\n');

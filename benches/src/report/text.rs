@@ -52,7 +52,7 @@ fn opening(document: &mut Document, findings: &Findings<'_>) {
     let run = findings.run;
     run.left_out.iter().for_each(|sentence| document.paragraph(&format!("Left out: {sentence}")));
     super::drivers::warnings(run).chain(findings.noise()).for_each(|warning| document.paragraph(&warning));
-    own_lock::write(document, run);
+    own_lock::write(document, findings);
 }
 
 /// A table to compare the strategies.
@@ -109,6 +109,9 @@ fn faults(document: &mut Document, findings: &Findings<'_>) {
     let Comparison { scenarios, strategies, .. } = findings.run;
     if scenarios.is_empty() {
         return;
+    }
+    if findings.run.has_only_a_verdict() {
+        return document.list(super::drivers::notes(findings));
     }
     let verdict = |id: &str, strategy: &str| {
         findings.cell(id, strategy).map_or_else(|| plain(""), |cell| verdict(findings, cell))
@@ -263,7 +266,7 @@ pub(super) fn changes(document: &mut Document, run: &Comparison) {
 
 /// Everything that is not as documented.
 pub(super) fn unexpected(document: &mut Document, run: &Comparison) {
-    for cell in run.faults.iter().filter(|cell| !cell.as_documented) {
+    for cell in run.faults.iter().filter(|cell| !cell.as_documented && !run.has_only_a_verdict()) {
         explain(document, cell);
     }
     for Measurement { subject, workload, at, figures, .. } in run.unsound() {

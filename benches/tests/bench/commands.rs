@@ -189,6 +189,8 @@ fn each_template_wraps_its_library_and_says_how_to_run_it() {
         ("node", "Redlock"),
         ("go", "go-redsync"),
         ("java", "org.redisson"),
+        ("redis", "import redis\n"),
+        ("postgres", "import psycopg\n"),
     ] {
         let (code, template, _) = lock_bench(&["template", language]);
         assert!(code == 0 && template.contains(library) && template.contains("--driver mine="), "{template}");

@@ -75,9 +75,14 @@ fn same_cells(command: &str, strategy: &str, store: &str, faults: usize) -> Run 
     let driver = format!(r#"mine@{store}="$BENCH" __drive {strategy}"#);
     let run = Run::of(&format!("{command} --strategy {strategy}"), &[driver]);
     let json = run.json();
-    // Of our own strategies, only those with a session meet S59.
+    // Of our own strategies, only those with a session meet S59. A driver with a session leaves no entry to race for.
     let ours = row(&json, strategy, "scenario").into_iter().zip(row(&json, strategy, "observed"));
-    let ours: Vec<_> = ours.map(|(id, observed)| if id == "S59" { "holds".into() } else { observed }).collect();
+    let of_driver = |(id, observed): (Value, Value)| match id.as_str().unwrap() {
+        "S59" => "holds".into(),
+        "S12" if ["etcd", "zookeeper"].contains(&store) => "not_played".into(),
+        _ => observed,
+    };
+    let ours: Vec<_> = ours.map(of_driver).collect();
     assert_eq!(row(&json, "mine", "observed"), ours, "{}", run.stdout);
     assert!(!run.stdout.contains("Warning"), "{}", run.stdout);
     assert_eq!(row(&json, "mine", "expected"), vec!["none"; faults]);

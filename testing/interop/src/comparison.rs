@@ -35,8 +35,8 @@ pub(crate) fn trials() -> Vec<Trial> {
         assert_eq!(cells[0].outcome.observed, Observed::Holds);
         let verdict = Verdict::new(cells[0].strategy.driver().unwrap(), &[], &cells, &[]);
         let Entry { name, cause, remedy, .. } = &verdict.fix[0];
-        let excerpt = format!("- {name} (S19):\n  {cause}\n  Fix: {remedy}\n");
-        assert!(include_str!("../../../README.md").contains(&excerpt), "{excerpt}");
+        let excerpt = format!("- Two holders: {name} (S19): {cause} Fix: {remedy}");
+        assert!(include_str!("../../../README.md").replace("\n  ", " ").contains(&excerpt), "{excerpt}");
         Ok(())
     });
     // A driver that blocks its event loop on standard input sends no renewal.
@@ -51,7 +51,7 @@ pub(crate) fn trials() -> Vec<Trial> {
 }
 
 #[tokio::main]
-async fn cells(driver: Driver, ids: &[&str]) -> Vec<Cell> {
+pub(crate) async fn cells(driver: Driver, ids: &[&str]) -> Vec<Cell> {
     let (mut progress, mut cells) = (Progress::on_stderr(), Vec::new());
     let strategy = driver::check(driver, &progress).await.unwrap();
     let scenarios: Vec<_> = ids.iter().map(|id| catalogue::find(id).unwrap()).collect();

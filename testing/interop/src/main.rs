@@ -11,6 +11,7 @@ mod comparison;
 mod driver;
 mod fixture;
 mod ours;
+mod own_lock;
 mod trials;
 
 use std::process::ExitCode;
@@ -47,7 +48,7 @@ fn main() -> ExitCode {
             })
         })
     });
-    let trials = comparison::trials().into_iter().chain(trials).collect();
+    let trials = own_lock::trials().into_iter().chain(comparison::trials()).chain(trials).collect();
     drop(fixture);
     let mut arguments = Arguments::from_args();
     // The trials mostly wait, so run more of them in parallel than there are cores.

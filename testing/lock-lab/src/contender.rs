@@ -137,6 +137,11 @@ impl Contender {
         Ok(())
     }
 
+    /// Whether a driver has ended by itself.
+    pub(crate) fn has_ended(&self) -> Result<bool, Failure> {
+        self.link.has_ended()
+    }
+
     fn log_action(&self, what: &str) {
         log_action_on(self.name(), what);
     }

@@ -23,11 +23,20 @@ pub use self::processes::Processes;
 pub use self::program::Program;
 
 /// The scenarios that are played with drivers, in the order in which reports show them.
-pub const SCENARIOS: [&str; 14] =
-    ["S01", "S04", "S07", "S07+f", "S11", "S18", "S19", "S29", "S31", "S33", "S36", "S52", "S59", "S67"];
+pub const SCENARIOS: [&str; 19] = [
+    "S01", "S04", "S07", "S07+f", "S11", "S12", "S18", "S19", "S28", "S29", "S30", "S31", "S33", "S36", "S52", "S59",
+    "S67", "S68", "S69",
+];
+
+/// These scenarios change the exit code only if they break the lock, and not if they cannot be judged. Users have lines
+/// with `--allow` from releases without them, so every further scenario belongs here too.
+pub const FAIL_ONLY_IF_BROKEN: [&str; 5] = ["S12", "S28", "S30", "S68", "S69"];
 
 /// A lease whose end a scenario waits for. Both leases are whole seconds, because many locks count in seconds.
 pub(crate) const SHORT_LEASE: Duration = Duration::from_secs(2);
+
+/// Some locks round their lease up, or add a second to it.
+pub(crate) const ROUNDING: Duration = Duration::from_millis(1_200);
 
 /// A lease that outlives a scenario.
 pub const LONG_LEASE: Duration = Duration::from_secs(30);

@@ -51,6 +51,11 @@ impl NotPlayable {
         Self("the clock cannot be set for a Go program or a static program, or if TMPDIR has `noexec`");
     pub(crate) const NO_GRANT: Self = Self("the fault needs a new holder, and the lock was not granted");
     pub(crate) const NO_EXPIRY: Self = Self("the lock does not end with its lease");
+    pub(crate) const NO_LEASE: Self = Self("the lock ends with its connection, and this fault is about a lease");
+    pub(crate) const ENDS_WITH_SESSION: Self = Self("this store removes the entries of a session by itself");
+    pub(crate) const NO_RELEASE: Self = Self("with a lease of 2 s, the release sends nothing and the lock stays held");
+    pub(crate) const NO_ROW: Self = Self("no row of any table contains the name of the lock");
+    pub(crate) const UNFINISHED: Self = Self("the driver has ended or hung, or the machine was too slow");
     /// The call has fewer requests than the number of the one to disturb.
     pub(crate) const NO_REQUEST: Self = Self("the call sent no request that the fault could disturb");
 }

@@ -185,7 +185,7 @@ pub struct Outcome {
     /// The commands of a driver.
     pub(crate) sent: Sent,
     /// Whether a driver broke the protocol. Another attempt would not help.
-    has_bad_driver: bool,
+    pub(crate) has_bad_driver: bool,
 }
 
 /// What a broken lock can cause.
@@ -284,7 +284,7 @@ impl Scenario {
     /// Plays the scenario with a strategy to which it applies.
     pub(crate) async fn run(&self, lab: &Lab, strategy: &Strategy) -> Outcome {
         match strategy.driver() {
-            Some(_) => with_driver::run(self, lab, strategy).await,
+            Some(driver) => with_driver::run(self, lab, strategy, driver).await,
             None => self.conclude(lab, strategy, 1).await,
         }
     }

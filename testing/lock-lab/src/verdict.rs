@@ -1,11 +1,12 @@
 //! Tells the author of a lock what to fix, what no code can fix, and what was not tested.
 
 mod cause;
+mod remedy;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::driver::{Driver, SCENARIOS};
+use crate::driver::{Driver, FAIL_ONLY_IF_BROKEN, SCENARIOS};
 use crate::failure::NotPlayable;
 use crate::matrix::Cell;
 use crate::scenario::{Expected, Observed, Outcome, Scenario, catalogue};
@@ -62,12 +63,12 @@ pub enum Strict {
 /// Why something happened, and what helps.
 struct Explanation {
     cause: String,
-    remedy: &'static str,
+    remedy: String,
 }
 
 impl Explanation {
-    fn new(cause: impl Into<String>, remedy: &'static str) -> Self {
-        Self { cause: cause.into(), remedy }
+    fn new(cause: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self { cause: cause.into(), remedy: remedy.into() }
     }
 }
 
@@ -80,7 +81,7 @@ impl Verdict {
             scenario: id.to_owned(),
             name: name.to_owned(),
             cause,
-            remedy: remedy.to_owned(),
+            remedy,
             strict: match (counts, allowed.contains(&id)) {
                 (true, false) => Strict::Fails,
                 (true, true) => Strict::Allowed,
@@ -95,30 +96,39 @@ impl Verdict {
         let mut verdict = Self { strategy: driver.name.clone(), ..Self::default() };
         verdict.fix.extend(cause::without_fault(driver).map(|why| entry(NO_FAULT, "no fault at all", why, true)));
         for scenario in SCENARIOS.map(|id| catalogue::find(id).expect("the catalogue has the faults for drivers")) {
-            let (id, is_fixable) = (scenario.id, is_fixable(scenario, driver.store));
+            let id = scenario.id;
+            let is_fixable = is_fixable(scenario, driver);
+            let must_be_judged = is_fixable && !FAIL_ONLY_IF_BROKEN.contains(&id);
             let (group, why, counts) = match outcome_of(id) {
                 None => {
                     let why =
                         Explanation::new("This run did not get that far, or has left it out.", "Play all faults.");
-                    (&mut verdict.not_tested, why, is_fixable && planned.iter().any(|one| one.id == id))
+                    (&mut verdict.not_tested, why, must_be_judged && planned.iter().any(|one| one.id == id))
                 }
                 Some(_) if driver.found.excludes_nobody => {
                     let why = Explanation::new("No fault can be judged while the lock excludes nobody.", "Fix C1.");
-                    (&mut verdict.not_tested, why, is_fixable)
+                    (&mut verdict.not_tested, why, must_be_judged)
                 }
                 Some(Outcome { observed: Observed::LeftOut(reason), .. }) => {
-                    (&mut verdict.not_tested, not_played(*reason), is_fixable && !OPTIONAL.contains(reason))
+                    (&mut verdict.not_tested, not_played(*reason), must_be_judged && !OPTIONAL.contains(reason))
                 }
-                Some(Outcome { observed: Observed::Inconclusive(why), .. }) => {
-                    let remedy = "Let the driver answer `error` instead of ending or hanging. If the machine was \
-                                  busy, run the check again.";
+                Some(Outcome { observed: Observed::Inconclusive(why), has_bad_driver, .. }) => {
+                    let remedy = if *has_bad_driver {
+                        "Let the driver answer `error` instead of ending or hanging."
+                    } else {
+                        "If the machine was busy, run the check again. Otherwise read the time line in the report."
+                    };
                     (&mut verdict.not_tested, Explanation::new(format!("The play ended early: {why}."), remedy), true)
                 }
                 Some(_) if !broke(id) => continue,
+                Some(_) if id == "S30" && broke("S67") => {
+                    let why = Explanation::new("The lease also ends if no renewal fails.", "Fix S67.");
+                    (&mut verdict.not_tested, why, false)
+                }
                 Some(outcome) if is_fixable => (&mut verdict.fix, cause::of(scenario, driver, outcome, &broke), true),
-                Some(_) => (&mut verdict.limits, limit(id, driver.store), false),
+                Some(_) => (&mut verdict.limits, limit(id, driver), false),
             };
-            group.push(entry(id, name(scenario), why, counts));
+            group.push(entry(id, own_name(id).unwrap_or(scenario.name), why, counts));
         }
         verdict
     }
@@ -136,20 +146,26 @@ impl Verdict {
 }
 
 /// A lock need not have these features, so `--strict` does not ask for their faults.
-const OPTIONAL: [NotPlayable; 3] = [NotPlayable::NO_TOKEN, NotPlayable::NO_HELD, NotPlayable::NO_RENEWAL];
+const OPTIONAL: [NotPlayable; 4] =
+    [NotPlayable::NO_TOKEN, NotPlayable::NO_HELD, NotPlayable::NO_RENEWAL, NotPlayable::NO_LEASE];
 
-/// Two names of the catalogue speak of things that most locks do not have.
-fn name(scenario: &Scenario) -> &'static str {
-    match scenario.id {
-        "S01" => "crash during an acquire",
-        "S59" => "holder cut off from the store",
-        _ => scenario.name,
+/// The name of a fault in a verdict, if that of the catalogue speaks of things that most locks do not have.
+#[must_use]
+pub fn own_name(id: &str) -> Option<&'static str> {
+    match id {
+        "S01" => Some("crash during an acquire"),
+        "S12" => Some("race for an expired entry"),
+        "S28" => Some("ordinary release"),
+        "S30" => Some("one failed renewal"),
+        "S59" => Some("holder cut off from the store"),
+        _ => None,
     }
 }
 
-/// Whether a correct lock on this store survives the fault, as our own one does.
-fn is_fixable(scenario: &Scenario, store: Store) -> bool {
-    let ours = match store {
+/// Whether a correct lock of this kind survives the fault, as our own one does.
+fn is_fixable(scenario: &Scenario, driver: &Driver) -> bool {
+    let ours = match driver.store {
+        Store::Postgres if driver.found.ends_with_connection => Kind::PostgresAdvisory,
         Store::Nodes => Kind::RedlockFenced,
         Store::Etcd => Kind::Etcd,
         Store::ZooKeeper => Kind::ZooKeeper,
@@ -159,13 +175,16 @@ fn is_fixable(scenario: &Scenario, store: Store) -> bool {
     !matches!(scenario.expect(ours), Expected::Breaks(_) | Expected::Stuck(_))
 }
 
-fn limit(id: &str, store: Store) -> Explanation {
+fn limit(id: &str, driver: &Driver) -> Explanation {
     const FAILOVER: &str = "The server granted the lock before its replica had it.";
 
-    match (id, store) {
-        ("S33", Store::Postgres) => {
-            Explanation::new(FAILOVER, "Use a synchronous replica. It gets tables, but no advisory locks.")
-        }
+    match (id, driver.store) {
+        ("S33" | "S36", _) if driver.found.ends_with_connection => Explanation::new(
+            "The lock ended with its connection, and B got it before A could notice.",
+            "Do the protected work on the lock's own connection, so that it ends with the lock. Or keep the lock in a \
+             table, with a synchronous replica.",
+        ),
+        ("S33", Store::Postgres) => Explanation::new(FAILOVER, "Use a synchronous replica."),
         ("S33", _) => Explanation::new(
             FAILOVER,
             "After the write, send WAIT on the same connection, and count the grant only if all replicas have it. Or \
@@ -193,6 +212,13 @@ fn not_played(reason: NotPlayable) -> Explanation {
             "Answer `try` with `ok` once the holder's lease has ended. The lease is the driver's last argument, and \
              may differ between clients. If a crashed holder blocks the lock (S52), fix that first."
         }
+        NotPlayable::NO_LEASE | NotPlayable::ENDS_WITH_SESSION => "There is nothing to test for this kind of lock.",
+        NotPlayable::NO_RELEASE => {
+            "If your lock skips its release near the end of its lease, let the driver make that margin a tenth of the \
+             lease."
+        }
+        NotPlayable::NO_ROW => "Check in your code that a renewal which changes no row ends the work.",
+        NotPlayable::UNFINISHED => "Read the time line in the report. If the machine was busy, run the check again.",
         _ => "Answer each command only after the store has answered, and renew the lock until its release.",
     };
     Explanation::new(format!("Not run, because {reason}."), remedy)

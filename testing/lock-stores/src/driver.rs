@@ -45,20 +45,46 @@ pub struct Found {
     pub renewal: Option<Vec<String>>,
     /// The lock of a paused holder does not end with its lease.
     pub outlasts_its_lease: bool,
+    /// The lock of a killed holder is free at once, as an advisory lock of PostgreSQL is.
+    pub ends_with_connection: bool,
+    /// It grants a lock again that it holds already.
+    pub reenters: bool,
+    /// It does not answer `held`, and goes on renewing a lock that another client has taken.
+    pub renews_lost_lock: bool,
+    /// With a short lease, it leaves its lock to expire instead of releasing it.
+    pub skips_short_release: bool,
     /// For how many replicas of Redis it waits even if the server has none.
     pub awaited_replicas: usize,
 }
 
 impl Found {
+    /// Whether the lock ends only with its connection, or when it is released.
+    #[must_use]
+    pub const fn has_no_lease(&self) -> bool {
+        self.ends_with_connection && self.outlasts_its_lease
+    }
+
     /// What a reader of the driver's cells must know, a sentence each.
     #[must_use]
     pub fn warnings(&self) -> Vec<&'static str> {
         const TWICE: &str = "Even without a fault, two clients that ask at about the same time both get the lock.";
         const OUTLASTS: &str = "Its locks do not end with the lease that it is given. So some faults have no effect, \
                                 and a lock that is stuck here may end later.";
+        const NO_LEASE: &str = "Its locks end with their connection, so it is judged against postgres-advisory. It has \
+                                no lease, so a holder that hangs keeps its lock.";
+        const REENTERS: &str = "A process that holds the lock gets it again. Unless the lock is re-entrant on purpose, \
+                                all threads and tasks of that process can hold it at once. To prevent this, give each \
+                                acquire a new random owner, or its own connection if the lock ends with it.";
+        const RENEWS: &str = "It goes on renewing a lock that another client has taken, so it seems to ignore a refused \
+                              renewal. Stop the work at the first refusal, and answer `held` so that this is tested.";
 
-        let grants_twice = self.excludes_nobody || self.has_race;
-        grants_twice.then_some(TWICE).into_iter().chain(self.outlasts_its_lease.then_some(OUTLASTS)).collect()
+        let all = [
+            (self.excludes_nobody || self.has_race, TWICE),
+            (self.reenters, REENTERS),
+            (self.renews_lost_lock, RENEWS),
+            (self.outlasts_its_lease, if self.ends_with_connection { NO_LEASE } else { OUTLASTS }),
+        ];
+        all.into_iter().filter_map(|(applies, warning)| applies.then_some(warning)).collect()
     }
 }
 

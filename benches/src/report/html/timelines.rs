@@ -14,6 +14,7 @@ use crate::comparison::data::{Effect, FaultResult, Profile};
 use crate::report::circumstances;
 use crate::report::findings::{Findings, Mark};
 use crate::report::number::capitalised;
+use crate::report::own_lock::name_of;
 
 /// How many time lines are always visible, and printed.
 const TELLING: usize = 3;
@@ -25,8 +26,12 @@ pub(super) fn timelines(findings: &Findings<'_>) -> Markup {
     html! {
         p {
             "Recorded while the faults were played. These are the most instructive; "
-            a href="#faults" { "each cell of the matrix" } " opens its time line here. Time is to scale between "
-            "the hatched stretches, in which nothing happened."
+            @if findings.run.has_only_a_verdict() {
+                a href="#top" { "each link of the verdict" }
+            } @else {
+                a href="#faults" { "each cell of the matrix" }
+            }
+            " opens its time line here. Time is to scale between the hatched stretches, in which nothing happened."
         }
         (legend())
         @for cell in others { (timeline(findings, cell, false)) }
@@ -40,10 +45,11 @@ fn of_own_locks<'a>(findings: &Findings<'a>) -> Vec<&'a FaultResult> {
     for verdict in &findings.run.verdicts {
         let own =
             findings.run.faults.iter().filter(|cell| cell.strategy == verdict.strategy && cell.recording.is_some());
-        let (to_fix, mut others): (Vec<_>, Vec<_>) =
+        let (mut to_fix, mut others): (Vec<_>, Vec<_>) =
             own.partition(|cell| verdict.fix.iter().any(|entry| entry.scenario == cell.scenario));
         others.sort_by_key(|cell| !cell.broke());
         others.truncate(TELLING);
+        to_fix.sort_by_key(|cell| cell.observed == Effect::Stuck);
         open.extend(if to_fix.is_empty() { others } else { to_fix });
     }
     open
@@ -91,17 +97,24 @@ fn legend() -> Markup {
 }
 
 fn timeline(findings: &Findings<'_>, cell: &FaultResult, is_telling: bool) -> Markup {
-    let name = findings.run.scenarios.iter().find(|info| info.id == cell.scenario);
+    let info = findings.run.scenarios.iter().find(|info| info.id == cell.scenario);
+    let name = info.map(|info| if cell.is_of_driver() { name_of(findings.run, &info.id) } else { &info.name });
     let tone = super::matrix::class(findings.mark(cell));
     html! {
         article.telling[is_telling] id={ (cell.scenario) "/" (cell.strategy) } tabindex="-1" {
             h3 {
-                (cell.scenario) " " @if let Some(info) = name { (info.name) ", " }
+                (cell.scenario) " " @if let Some(name) = name { (name) ", " }
                 span.name { (cell.strategy) } " " span.outcome.(tone) { (effect(cell)) }
             }
             (reasons(findings, cell))
             @if cell.observed != Effect::NotPlayed || cell.recording.is_some() { (play(findings, cell)) }
-            p.back { a href={ "#" (cell.scenario) } { "Back to the matrix" } }
+            p.back {
+                @if findings.run.has_only_a_verdict() {
+                    a href="#top" { "Back to the verdict" }
+                } @else {
+                    a href={ "#" (cell.scenario) } { "Back to the matrix" }
+                }
+            }
         }
     }
 }

@@ -39,6 +39,15 @@ take() {
         speaks-json)
             bash -c 'exec 3<>"/dev/tcp/127.0.0.1/$0"; echo "POST /v3/kv/txn HTTP/1.1 " >&3; cat <&3' "${url##*:}" >&2
             ;;
+        fails-open) ! reply=$(call SET "$key" "$owner" NX PX "$lease") || [ "$reply" = OK ] ;;
+        takes-any-reply) [ -n "$(call SET "$key" "$owner" NX PX "$lease")" ] ;;
+        # The entry has no ttl. Its value is its expiry time.
+        takes-over)
+            now=$(date +%s%3N) && owner=$((now + lease)) && expiry=$(call GET "$key")
+            if [ -n "$expiry" ] && [ "$expiry" -lt "$now" ]; then call DEL "$key" >&2; fi
+            [ "$(call SETNX "$key" "$owner")" = 1 ]
+            ;;
+        reenters) [ "$(call SET "$key" "$owner" NX PX "$lease")" = OK ] || [ "$(call GET "$key")" = "$owner" ] ;;
         never-expires) [ "$(call SETNX "$key" "$owner")" = 1 ] ;;
         *) [ "$(call SET "$key" "$owner" NX PX "$lease")" = OK ] ;;
     esac
@@ -49,9 +58,10 @@ renew() {
         case $flaw in
             checks-then-renews) [ "$(call GET "$key")" = "$owner" ] && call PEXPIRE "$key" "$lease" ;;
             renews-upwards) call EVAL "$UPWARDS" 1 "$key" "$lease" ;;
-            renews-when-refused) call EVAL "$IF_OWN" 1 "$key" "$owner" "$lease" ;;
+            renews-when-refused | renews-on*) call EVAL "$IF_OWN" 1 "$key" "$owner" "$lease" ;;
+            renews-until-an-error) call EVAL "$IF_OWN" 1 "$key" "$owner" "$lease" || return ;;
             renews-in-seconds) call EXPIRE "$key" "$lease" ;;
-            renews-by-set) call SET "$key" "$owner" PX "$lease" ;;
+            renews-by-set | renews-for-ever) call SET "$key" "$owner" PX "$lease" ;;
         esac
     done
 }
@@ -68,14 +78,17 @@ sh -c 'sleep 600; :' "$2" >&2 &
 echo ready
 while read -r command name; do
     key=$(echo "$name" | cksum)
+    if [ "$flaw" = renews-for-ever ]; then renewals=; fi
     if [ "$command" = release ] && [ -n "$renewals" ]; then kill "$renewals" && renewals=; fi
     case $flaw,$command,$name in
         dies,* | dies-in-a-fault,*,S07*) printf '<b>\033[2Jgone\n' >&2 && exit 3 ;;
         chats,*) echo "locking $name" ;;
         hangs,* | hangs-in-S18,*,S18*) wait ;;
+        dies-at-an-error,try,S68*) exit 3 ;;
+        keeps-a-margin,release,*) if [ "$lease" -gt 3000 ]; then call DEL "$key" >&2; fi && echo ok ;;
         careless,token,*) echo 1 ;;
         forgets-its-loss,held,S59*) echo "${second_answer:-lost}" && second_answer=ok ;;
-        careless,held,* | forgets-its-loss,held,*) echo ok ;;
+        careless,held,* | forgets-its-loss,held,* | renews-on-and-says-held,held,*) echo ok ;;
         careless,acquire,*) until take; do sleep $((lease / 1000)); done && granted ;;
         *,try,*) if take; then granted; else echo busy; fi ;;
         *,acquire,*) until take; do sleep 0.1; done && granted ;;

@@ -46,6 +46,11 @@ fn getset_gets_its_known_flaws_and_nothing_else() {
 fn blind_delete_gets_its_known_flaws_at_the_top_of_the_page_and_in_junit() {
     let blind = "sends DEL, which does not check the owner";
     let run = naive("blind-delete", &[OWN_ENTRY, ("S18", blind), ("S19", blind), ("S29", "sends PEXPIRE, which")]);
+    let headings: Vec<_> = run.stdout.lines().filter(|line| line.starts_with("- ") && line.ends_with(':')).collect();
+    let harms: Vec<_> = headings.iter().map(|line| line.split_once(':').unwrap().0).collect();
+    assert_eq!(harms, ["- Two holders", "- Two holders", "- Only time is lost"], "{}", run.stdout);
+    assert!(run.stdout.contains("any lease: S07, S33, S36.") && run.stdout.lines().count() <= 36, "{}", run.stdout);
+    assert!(run.file("md").contains("What helps:") && !run.file("md").contains("## Faults"));
     let mut browser = Browser::start();
     for (width, colours) in [(1280, "light"), (360, "dark")] {
         browser.resize(width, colours);
@@ -59,8 +64,9 @@ fn blind_delete_gets_its_known_flaws_at_the_top_of_the_page_and_in_junit() {
         "mine: 4 faults to fix, 1 not tested"
     );
     let open = browser.evaluate("[...document.querySelectorAll('.telling')].map(({ id }) => id).join()");
-    assert_eq!(open, "S04/mine,S18/mine,S19/mine,S29/mine");
-    assert!(!run.file("html").contains("every outcome as documented"));
+    assert_eq!(open, "S18/mine,S19/mine,S29/mine,S04/mine");
+    let text = browser.evaluate("document.body.innerText").to_string();
+    assert!(["every strategy", "documented", "matrix"].iter().all(|words| !text.contains(words)), "{text}");
 
     let junit = format!("new DOMParser().parseFromString({}, 'text/xml')", json!(run.file("xml")));
     let failed = format!("[...{junit}.querySelectorAll('testcase:has(failure), parsererror')]");
@@ -105,6 +111,56 @@ fn a_lock_that_always_waits_for_a_replica_gets_one_and_can_still_break() {
 #[test]
 fn a_lock_that_excludes_nobody_fails_and_gets_no_other_cause() {
     must_fix("S11", script("mine", "excludes-nobody"), &[("C1", "while another client held the lock")]);
+}
+
+#[test]
+fn an_error_is_no_grant_whether_it_comes_from_the_connection_or_from_the_server() {
+    for flaw in ["fails-open", "takes-any-reply"] {
+        must_fix("S68", script("mine", flaw), &[("S68", "although the store gave only errors")]);
+    }
+}
+
+#[test]
+fn only_one_of_two_clients_may_take_over_an_expired_entry() {
+    must_fix("S12", script("mine", "takes-over"), &[("S12", "sends GET, DEL and then SETNX; C asked in between")]);
+}
+
+#[test]
+fn a_holder_must_renew_again_after_an_error() {
+    must_fix("S30", script("mine", "renews-until-an-error"), &[("S30", "A sent no further one")]);
+}
+
+#[test]
+fn a_holder_must_heed_a_refused_renewal() {
+    must_fix("S69", script("mine", "renews-on-and-says-held"), &[("S69", "sends EVAL; it found no entry")]);
+}
+
+#[test]
+fn a_renewal_must_end_with_the_release() {
+    must_fix("S28", script("mine", "renews-for-ever"), &[("S28", "the lock then stayed held")]);
+}
+
+#[test]
+fn what_may_be_on_purpose_gets_a_warning_and_passes() {
+    for (flaw, warning) in [("reenters", "gets it again"), ("renews-on", "It goes on renewing a lock")] {
+        let run = Run::of("faults S11 --stores redis --strict", &[script("mine", flaw)]);
+        assert!(run.json()["strategies"][0]["warnings"][0].as_str().unwrap().contains(warning), "{}", run.stdout);
+        assert!(run.stdout.starts_with("Warning about mine") && run.stdout.contains(warning), "{}", run.stdout);
+    }
+}
+
+#[test]
+fn a_fault_that_older_lines_with_allow_do_not_name_fails_only_a_lock_that_it_breaks() {
+    let run = Run::of("faults S68 --stores redis --strict", &[script("mine", "dies-at-an-error")]).json();
+    assert_eq!(row(&run, "mine", "observed"), ["not_played"]);
+    Run::of("faults S12 --stores redis --strict", &[script("mine", "never-expires")]).json();
+}
+
+#[test]
+fn a_lock_that_skips_a_late_release_is_told_so_and_not_blamed_for_it() {
+    let run = Run::of("faults S01 S19 --stores redis", &[script("mine", "keeps-a-margin")]);
+    assert_eq!(row(&run.json(), "mine", "observed"), ["holds", "not_played"]);
+    assert!(run.stdout.contains("with a lease of 2 s, the release sends nothing"), "{}", run.stdout);
 }
 
 mod full {

@@ -110,6 +110,13 @@ impl Link {
         })
     }
 
+    pub(super) fn has_ended(&self) -> Result<bool, Failure> {
+        match &self.end {
+            End::Ours { .. } => Ok(false),
+            End::Driver(driver) => Ok(driver.program.processes().has_ended()?),
+        }
+    }
+
     pub(super) async fn call(&self, command: Command) -> Result<Answer, Failure> {
         self.begin(command)?.answer().await
     }

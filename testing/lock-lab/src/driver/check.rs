@@ -1,5 +1,7 @@
 //! Tries a driver before the faults, so that a mistake in it is an error or a warning, and not a misleading cell.
 
+mod habits;
+
 use std::collections::HashSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
@@ -27,6 +29,7 @@ use crate::replicas;
 use crate::strategy::Strategy;
 
 const NO_GRANT: &str = "did not grant a free lock";
+const NO_SHORT_GRANT: &str = "did not grant a free lock with a short lease";
 
 /// Checks on private servers that a driver keeps to the protocol, and fills in [what it finds](Driver::found).
 ///
@@ -110,6 +113,9 @@ async fn find(driver: &Driver, at: &Deployment, proxies: &[Proxy], progress: &Pr
     }
     b.ask("release", &first).await?;
     let has_race = excludes && both_win_a_race(&a, proxies, &b).await?;
+    let reenters = excludes && habits::reenters(driver, at).await?;
+    let ends_with_connection = excludes && habits::ends_with_connection(driver, at, &b).await?;
+    let skips_short_release = excludes && habits::skips_short_release(driver, at, &b).await?;
 
     // Each optional command has its own process, because a driver may end at a command that it does not know.
     expect_ok(&b, "acquire", &third, NO_GRANT).await?;
@@ -119,6 +125,9 @@ async fn find(driver: &Driver, at: &Deployment, proxies: &[Proxy], progress: &Pr
     let warn = |error: &Failure| progress.warn(format_args!("going on without an optional command: {error}"));
     let [has_token, has_timing] = [token, times].map(|answer| matches!(answer.inspect_err(warn), Ok(Ok(_))));
     let has_held = matches!(has_held.inspect_err(warn), Ok(true));
+    // With `held`, the faults show whether it heeds a refusal.
+    let is_blind = excludes && !has_held && renewal.as_ref().is_some_and(|commands| !commands.is_empty());
+    let renews_lost_lock = is_blind && habits::renews_lost_lock(driver, at).await?;
     Ok(Found {
         has_token,
         has_timing,
@@ -128,6 +137,10 @@ async fn find(driver: &Driver, at: &Deployment, proxies: &[Proxy], progress: &Pr
         acquire,
         renewal,
         outlasts_its_lease,
+        ends_with_connection,
+        reenters,
+        renews_lost_lock,
+        skips_short_release,
         awaited_replicas: 0,
     })
 }
@@ -151,7 +164,7 @@ async fn renewal(driver: &Driver, at: &Deployment) -> Result<Option<Vec<String>>
         let proxies = at.proxies()?;
         let holder = Program::start(driver, &at.urls_through(&proxies), SHORT_LEASE, None).await?;
         let watching = async {
-            expect_ok(&holder, "acquire", &new_key(), "did not grant a free lock with a short lease").await?;
+            expect_ok(&holder, "acquire", &new_key(), NO_SHORT_GRANT).await?;
             let_run(AFTERMATH).await;
             let earlier = proxies[0].recent().len();
             tokio::time::sleep(SHORT_LEASE * 2).await;
@@ -177,7 +190,7 @@ async fn renewal(driver: &Driver, at: &Deployment) -> Result<Option<Vec<String>>
 async fn outlasts_its_lease(driver: &Driver, at: &Deployment) -> Result<bool, Failure> {
     let (key, urls) = (new_key(), at.urls());
     let holder = Program::start(driver, &urls, SHORT_LEASE, None).await?;
-    expect_ok(&holder, "acquire", &key, "did not grant a free lock with a short lease").await?;
+    expect_ok(&holder, "acquire", &key, NO_SHORT_GRANT).await?;
     holder.processes().signal(Signal::SIGSTOP)?;
     let (next, ()) = tokio::join!(Program::start(driver, &urls, SHORT_LEASE, None), let_run(SHORT_LEASE * 2));
     let next = next?;

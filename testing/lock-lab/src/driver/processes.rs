@@ -71,6 +71,11 @@ impl Processes {
         self.first.wait()
     }
 
+    /// Whether the first one has ended.
+    pub(crate) fn has_ended(&self) -> io::Result<bool> {
+        Ok(!self.running()?.contains(&self.first.id()))
+    }
+
     /// The ids of those that have not ended.
     pub(crate) fn running(&self) -> io::Result<Vec<u32>> {
         // The files of a process cannot be read if it has just ended, or belongs to another user.

@@ -35,7 +35,7 @@ const IGNORES_LOSS: Mutant = Mutant {
     kind: Kind::Token,
     connect: |endpoint| TOKEN.with_renew(COMPARE, "if held and held ~= value then").backend(endpoint).boxed(),
     flaw: "a client whose lock is gone goes on while another client holds the lock",
-    detected_by: &["S31"],
+    detected_by: &["S31", "S69"],
 };
 
 /// A renewal on a timer, whose errors are only logged, if at all.

@@ -1,14 +1,15 @@
-//! Flaws in the retry of a request whose reply was lost.
+//! Flaws in what a client does after a request has failed.
 
 use futures_util::FutureExt;
-use lock_core::backend::{Claim, async_trait};
-use lock_stores::flawed::{Flaw, flawed};
+use lock_core::backend::{Backend, Claim, Grant, async_trait};
+use lock_core::{Moment, Result};
+use lock_stores::flawed::{Flaw, SharedBackend, flawed};
 
 use crate::mutant::Mutant;
 use crate::mutant::script::{REENTRANT, TOKEN};
 use crate::strategy::kind::Kind;
 
-pub(super) const ALL: &[Mutant] = &[PLAIN_NX, NO_GUID, COUNTS_TWICE, DECREMENTS_TWICE];
+pub(super) const ALL: &[Mutant] = &[PLAIN_NX, NO_GUID, COUNTS_TWICE, DECREMENTS_TWICE, FAILS_OPEN];
 
 /// redis.io, "Distributed Locks with Redis", uses `SET resource value NX PX ttl` for a single instance, and does not
 /// handle a lost reply.
@@ -65,3 +66,23 @@ const DECREMENTS_TWICE: Mutant = Mutant {
     flaw: "a retry after a lost reply also ends the hold of another claim",
     detected_by: &["S23"],
 };
+
+/// The work must go on when Redis is down, so the error is only logged.
+const FAILS_OPEN: Mutant = Mutant {
+    name: "mutant-token-fails-open",
+    summary: "like redis-token, but an acquire that fails counts as a grant",
+    kind: Kind::Token,
+    connect: |endpoint| flawed(Kind::Token, endpoint, FailsOpen),
+    flaw: "every client that cannot reach the store holds the lock",
+    detected_by: &["S68"],
+};
+
+struct FailsOpen;
+
+#[async_trait]
+impl Flaw for FailsOpen {
+    async fn try_acquire(&self, inner: &SharedBackend, claim: &Claim) -> Result<Option<Grant>> {
+        let invented = Grant::new(claim.clone(), Moment::now(), claim.lease.ttl());
+        inner.try_acquire(claim).await.or(Ok(Some(invented)))
+    }
+}

@@ -1,6 +1,7 @@
 //! Acquiring the lock.
 
 mod crash;
+mod errors;
 mod foreign;
 mod late;
 mod reply;
@@ -17,4 +18,5 @@ pub(super) const ALL: &[Scenario] = &[
     reply::SLOW_REPLY,
     foreign::SAME_OWNER,
     foreign::FOREIGN_VALUE,
+    errors::STORE_ERRORS,
 ];

@@ -107,10 +107,19 @@ impl Case<'_> {
         self.driver().map_or(0, |driver| driver.found.awaited_replicas)
     }
 
-    /// Fails if the locks of a driver do not end with their lease. That a lock is still held then proves nothing.
+    /// Fails if the locks of a crashed driver do not end with their lease. That a lock is still held then proves nothing.
     pub(super) fn needs_leases(&self) -> Result<(), NotPlayable> {
-        if self.driver().is_some_and(|driver| driver.found.outlasts_its_lease) {
+        if self.driver().is_some_and(|driver| driver.found.outlasts_its_lease && !driver.found.ends_with_connection) {
             Err(NotPlayable::NO_EXPIRY)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Fails if a driver leaves a lock with the short lease to expire, instead of releasing it.
+    pub(super) fn needs_short_releases(&self) -> Result<(), NotPlayable> {
+        if self.driver().is_some_and(|driver| driver.found.skips_short_release) {
+            Err(NotPlayable::NO_RELEASE)
         } else {
             Ok(())
         }

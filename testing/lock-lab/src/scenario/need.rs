@@ -80,6 +80,10 @@ pub(super) const REENTRY: Need =
     Need::new(Kind::REENTRANT, "an owner can hold the lock only once; S04 loses its reply");
 pub(super) const SCRIPTS: Need =
     Need::new(|kind| Kind::REDIS(kind) && !Kind::NAIVE(kind), "this strategy sends no scripts");
+pub(super) const RENEWED_ENTRY: Need = Need::new(
+    |kind| Kind::REDIS(kind) || kind == Kind::PostgresLease,
+    "the lab deletes only keys of Redis and rows of PostgreSQL here; S31 and S56 end the other locks",
+);
 pub(super) const SESSION: Need = Need::new(
     |kind| kind.guarantees().expiry == Expiry::Session,
     "this strategy's locks do not depend on a session; in S40, an administrator deletes them",

@@ -4,6 +4,7 @@ mod expired;
 mod long_work;
 mod majority;
 mod outlive;
+mod refused;
 mod reply;
 mod starved;
 
@@ -17,4 +18,5 @@ pub(super) const ALL: &[Scenario] = &[
     expired::EXPIRED,
     majority::EXTEND,
     long_work::LONG_WORK,
+    refused::REFUSED,
 ];

@@ -19,6 +19,7 @@ use crate::strategy::kind::Store;
 /// Acquires and releases the lock once, so that the servers know the scripts and ZooKeeper has the lock's path.
 /// Otherwise the first request that takes the lock is refused, and the client sends another one.
 pub(super) async fn warm_up(case: &Case<'_>, client: &RemoteClient) -> Result<(), Failure> {
+    let client = if case.needs_short_releases().is_ok() { client.clone() } else { client.on(&case.unrelated_key()) };
     client.acquire(case.short()).await?.release().await?;
     case.begin_recording();
     Ok(())

@@ -1,7 +1,10 @@
 //! Plays and judges a scenario with a driver, of which nothing is known and nothing is expected.
 
-mod loss;
+mod failed_renewal;
+pub(super) mod loss;
+mod release;
 mod renewal;
+mod takeover;
 mod waiter;
 
 use std::time::Duration;
@@ -11,7 +14,7 @@ use lock_testkit::history::{Anomaly, Event, Op, Phase, Violation};
 use super::case::Case;
 use super::{Expected, Observed, Outcome, PlayFn, Scenario};
 use crate::contender::Contender;
-use crate::driver::{LONG_LEASE, MOST_REQUESTS, SCENARIOS, SHORT_LEASE, within};
+use crate::driver::{Driver, FAIL_ONLY_IF_BROKEN, LONG_LEASE, MOST_REQUESTS, SCENARIOS, SHORT_LEASE, within};
 use crate::failure::NotPlayable;
 use crate::lab::Lab;
 use crate::strategy::Strategy;
@@ -26,18 +29,49 @@ pub(super) struct Variant {
 
 impl Variant {
     pub(super) fn of(scenario: &Scenario) -> Option<Self> {
-        let all = [renewal::ANOTHERS, renewal::EXPIRED, waiter::NO_MESSAGE, loss::SILENT];
+        let all = [
+            takeover::RACE,
+            release::FREES,
+            renewal::ANOTHERS,
+            failed_renewal::LOST,
+            renewal::EXPIRED,
+            waiter::NO_MESSAGE,
+            loss::SILENT,
+        ];
         all.into_iter().find(|variant| variant.id == scenario.id)
     }
 }
 
-/// Plays the scenario. If it disturbs a request, it is played once for each request of that call. Returns the first
-/// play in which the lock did not hold, or else the last one that took effect.
-pub(super) async fn run(scenario: &Scenario, lab: &Lab, strategy: &Strategy) -> Outcome {
-    let without_play = |observed| Outcome { observed, ..Outcome::not_played(Expected::Nothing) };
-    if !SCENARIOS.contains(&scenario.id) {
-        return without_play(Observed::LeftOut(NotPlayable::UNKNOWN_LOCK));
+/// Plays the scenario, if it applies to the driver.
+pub(super) async fn run(scenario: &Scenario, lab: &Lab, strategy: &Strategy, driver: &Driver) -> Outcome {
+    if let Some(reason) = why_not(scenario.id, driver) {
+        return without_play(Observed::LeftOut(reason));
     }
+    let mut outcome = each_turn(scenario, lab, strategy).await;
+    if FAIL_ONLY_IF_BROKEN.contains(&scenario.id) && matches!(outcome.observed, Observed::Inconclusive(_)) {
+        outcome.observed = Observed::LeftOut(NotPlayable::UNFINISHED);
+    }
+    outcome
+}
+
+/// Why a fault cannot happen to this kind of lock.
+fn why_not(id: &str, driver: &Driver) -> Option<NotPlayable> {
+    match id {
+        _ if !SCENARIOS.contains(&id) => Some(NotPlayable::UNKNOWN_LOCK),
+        "S07" | "S07+f" | "S18" | "S19" | "S29" | "S31" if driver.found.has_no_lease() => Some(NotPlayable::NO_LEASE),
+        "S12" | "S30" | "S69" if driver.found.ends_with_connection => Some(NotPlayable::NO_LEASE),
+        "S12" | "S69" if Kind::CONSENSUS(Kind::Driver(driver.store)) => Some(NotPlayable::ENDS_WITH_SESSION),
+        _ => None,
+    }
+}
+
+fn without_play(observed: Observed) -> Outcome {
+    Outcome { observed, ..Outcome::not_played(Expected::Nothing) }
+}
+
+/// If the scenario disturbs a request, it is played once for each request of that call. Returns the first play in which
+/// the lock did not hold, or else the last one that took effect.
+async fn each_turn(scenario: &Scenario, lab: &Lab, strategy: &Strategy) -> Outcome {
     let mut earlier = None;
     for turn in 1..=MOST_REQUESTS {
         let outcome = scenario.conclude(lab, strategy, turn).await;

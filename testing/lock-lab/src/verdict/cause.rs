@@ -4,10 +4,10 @@
 use lock_testkit::history::{Anomaly, Phase};
 
 use super::Explanation;
+use super::remedy::Remedy;
 use crate::driver::Driver;
 use crate::driver::sent::Sent;
 use crate::scenario::{Damage, Outcome, Scenario};
-use crate::strategy::kind::Store;
 
 // Commands of Redis. None of those that delete or expire can compare a value.
 const READS: &[&str] = &["GET", "MGET", "HGET", "HMGET", "HGETALL", "HEXISTS"];
@@ -23,14 +23,8 @@ pub(super) fn without_fault(driver: &Driver) -> Option<Explanation> {
     } else {
         return None;
     };
-    let remedy = match driver.store {
-        Store::Redis => "Use one key for all clients, take it with `SET key owner NX PX lease`, and check the reply.",
-        Store::Nodes => {
-            "Send `SET key owner NX PX lease` to all servers, and require `OK` from more than half of them."
-        }
-        _ => "Check and take the lock in one atomic step, and check its result.",
-    };
-    Some(Explanation::new(format!("Your acquire sends {}; {harm}.", in_order(&driver.found.acquire)), remedy))
+    let cause = format!("Your acquire sends {}; {harm}.", in_order(&driver.found.acquire));
+    Some(Explanation::new(cause, Remedy::TakeAtomically.for_lock(driver)))
 }
 
 /// Why a fault broke a lock that could survive it. `broke` says whether another fault of the run did so, too.
@@ -43,18 +37,19 @@ pub(super) fn of(scenario: &Scenario, driver: &Driver, outcome: &Outcome, broke:
                 "Your waiter sends {}; it slept on after the holder's lease had ended.",
                 each_once(&sent.rival_acquire)
             ),
-            "Sleep no longer than the holder's remaining ttl, or try again at least once a second.",
+            Remedy::WakeUp.for_lock(driver),
         ),
         "S01" | "S52" => crash(driver, sent),
-        "S04" => lost_reply(&acquire, sent),
-        "S07+f" => tokens(&acquire, sent),
+        "S04" => lost_reply(driver, sent),
+        "S07+f" => tokens(driver, sent),
         "S11" => Explanation::new(
             format!(
                 "With its clock a minute ahead, your acquire sends {}; it took a held lock.",
                 in_order(&sent.rival_acquire)
             ),
-            "Let the store end the lease by a ttl. Do not let a client take over an entry that looks old.",
+            Remedy::UseClockOfStore.for_lock(driver),
         ),
+        "S12" => takeover(driver, sent),
         "S18" | "S19" => release(driver, sent, broke("S18")),
         "S29" => renewal_of_anothers(driver, outcome),
         "S31" => Explanation::new(
@@ -62,16 +57,36 @@ pub(super) fn of(scenario: &Scenario, driver: &Driver, outcome: &Outcome, broke:
                 "Your renewal sends {}; it took the lock again after B had held and released it.",
                 each_once(&late_renewal(driver, sent))
             ),
-            "Renew only an entry that exists and has your owner. Otherwise report the loss, and stop the work.",
+            Remedy::RenewOnlyOwn.for_lock(driver),
         ),
-        "S59" => unnoticed_loss(),
+        "S28" => Explanation::new(
+            format!(
+                "Your holder sends {} during the work, and {} to release; the lock then stayed held.",
+                usual_renewal(driver),
+                each_once(&sent.release)
+            ),
+            Remedy::EndHold.for_lock(driver),
+        ),
+        "S30" => failed_renewal(driver),
+        "S59" => Explanation::new(
+            "A was cut off, and B got the lock. A whole lease later, A still answered `held` with `ok`.",
+            Remedy::NoticeLoss.for_lock(driver),
+        ),
         "S67" => long_work(driver),
+        "S68" => Explanation::new(
+            "Your acquire answered `ok` although the store gave only errors; B got the same lock.",
+            Remedy::FailClosed.for_lock(driver),
+        ),
+        "S69" => Explanation::new(
+            format!(
+                "Your renewal sends {}; it found no entry, but two leases later A still answered `held` with `ok`.",
+                usual_renewal(driver)
+            ),
+            Remedy::HeedRefusal.for_lock(driver),
+        ),
         "S33" | "S36" => Explanation::new(
             format!("Your acquire sends {acquire}; B got the same lock after one server had failed."),
-            match driver.store {
-                Store::Nodes => "Ask all servers, and count a grant only if a majority has agreed.",
-                _ => "Keep the lock in data that the store writes to its disk, and that outlives a connection.",
-            },
+            Remedy::SurviveServer.for_lock(driver),
         ),
         _ => Explanation::new(format!("Your acquire sends {acquire}; the cause is unknown."), "Read the time line."),
     }
@@ -82,10 +97,9 @@ fn crash(driver: &Driver, sent: &Sent) -> Explanation {
     if driver.found.outlasts_its_lease {
         return Explanation::new(
             format!(
-                "Your acquire sends {acquire}; its entry has no ttl, or a longer one than the lease that it was given."
+                "Your acquire sends {acquire}; its entry does not expire, or later than the lease that it was given."
             ),
-            "Give each entry the lease as its ttl, in the request that creates it. Check the unit, and pass a \
-             duration, not a date.",
+            Remedy::UseLease.for_lock(driver),
         );
     }
     let cause = if has_any(commands, EXPIRES) && !has_any(&sent.acquire, EXPIRES) {
@@ -93,47 +107,45 @@ fn crash(driver: &Driver, sent: &Sent) -> Explanation {
     } else if sent.acquire.len() < commands.len() {
         format!("Your acquire sends {acquire}; A crashed after {}, and the lock stayed held.", in_order(&sent.acquire))
     } else {
-        let renewal = in_order(driver.found.renewal.as_deref().unwrap_or_default());
+        let renewal = usual_renewal(driver);
         return Explanation::new(
             format!(
                 "Your acquire sends {acquire}, and your renewal sends {renewal}; the lock outlasted a crashed \
                  holder's lease."
             ),
-            "Check each step that sets the ttl. A renewal must use the right unit, and a refused attempt must not \
-             extend it.",
+            Remedy::CheckEachTtl.for_lock(driver),
         );
     };
-    let remedy = if is_redis(driver) {
-        "Create each key together with its ttl, as `SET key owner NX PX lease` does."
-    } else {
-        "Tie each entry to a lease or session in the request that creates it."
-    };
-    Explanation::new(cause, remedy)
+    Explanation::new(cause, Remedy::CreateWithTtl.for_lock(driver))
 }
 
-fn lost_reply(acquire: &str, sent: &Sent) -> Explanation {
-    const FIND_OR_UNDO: &str = "After a failed attempt, send a release that compares the owner. Or retry with the same \
-        owner, and in one atomic step accept an entry with that owner and restart its ttl.";
-
+fn lost_reply(driver: &Driver, sent: &Sent) -> Explanation {
     let (harm, remedy) = match sent.answer {
-        Some(Phase::Busy) => ("A answered `busy`, and its own entry kept everybody out", FIND_OR_UNDO),
-        Some(Phase::Ok) => (
-            "A got the lock and released it, but it stayed held",
-            "Let a repeated request count once, for example by an id for each attempt.",
-        ),
-        _ => ("A gave up with an error, and left its entry behind", FIND_OR_UNDO),
+        Some(Phase::Busy) => ("A answered `busy`, and its own entry kept everybody out", Remedy::FindOwnEntry),
+        Some(Phase::Ok) => ("A got the lock and released it, but it stayed held", Remedy::CountOnce),
+        _ => ("A gave up with an error, and left its entry behind", Remedy::FindOwnEntry),
     };
-    Explanation::new(format!("Your acquire sends {acquire}; after a lost reply {harm}."), remedy)
+    let cause = format!("Your acquire sends {}; after a lost reply {harm}.", in_order(&driver.found.acquire));
+    Explanation::new(cause, remedy.for_lock(driver))
 }
 
-fn tokens(acquire: &str, sent: &Sent) -> Explanation {
+fn takeover(driver: &Driver, sent: &Sent) -> Explanation {
+    let cause = format!(
+        "To take over a crashed holder's entry, your acquire sends {}; C asked in between, and both got the lock.",
+        in_order(&sent.rival_acquire)
+    );
+    Explanation::new(cause, Remedy::TakeOverAtomically.for_lock(driver))
+}
+
+fn tokens(driver: &Driver, sent: &Sent) -> Explanation {
+    let acquire = in_order(&driver.found.acquire);
     let tokens: Vec<_> = sent.tokens.iter().map(u64::to_string).collect();
     Explanation::new(
         format!(
             "Your acquire sends {acquire}; its holders got the tokens {}, so a resource cannot tell the later one.",
             in_order(&tokens)
         ),
-        "Take the token in the same step as the grant, from a counter that outlives the lock.",
+        Remedy::CountTokens.for_lock(driver),
     )
 }
 
@@ -149,12 +161,7 @@ fn release(driver: &Driver, sent: &Sent, needs_no_race: bool) -> Explanation {
     } else {
         format!("{sends}; afterwards B's lock was gone. {}", suspicion(driver))
     };
-    let remedy = if is_redis(driver) {
-        "Store a random owner, and compare and delete in one Lua script."
-    } else {
-        "Store a random owner, and compare and delete in one atomic step."
-    };
-    Explanation::new(cause, remedy)
+    Explanation::new(cause, Remedy::ReleaseOnlyOwn.for_lock(driver))
 }
 
 /// The general cause of a late request that harms the next holder.
@@ -182,12 +189,7 @@ fn renewal_of_anothers(driver: &Driver, outcome: &Outcome) -> Explanation {
     } else {
         format!("{sends}; {harm}. {}", suspicion(driver))
     };
-    let remedy = if is_redis(driver) {
-        "Store a random owner, and compare and extend in one Lua script. Stop if the owner differs."
-    } else {
-        "Store a random owner, and compare and extend in one atomic step. Stop if the owner differs."
-    };
-    Explanation::new(cause, remedy)
+    Explanation::new(cause, Remedy::RenewOnlyOwn.for_lock(driver))
 }
 
 /// The commands of a usual renewal, and those that followed the loss.
@@ -195,30 +197,30 @@ fn late_renewal(driver: &Driver, sent: &Sent) -> Vec<String> {
     driver.found.renewal.iter().flatten().chain(&sent.after_hand_over).cloned().collect()
 }
 
-fn unnoticed_loss() -> Explanation {
-    Explanation::new(
-        "A was cut off, and B got the lock. A whole lease later, A still answered `held` with `ok`.",
-        "Count the lock as lost for good if a renewal is refused, or a lease after the last successful one was sent. \
-         Or compare a random owner in the store, and take an error for a loss.",
-    )
+fn usual_renewal(driver: &Driver) -> String {
+    in_order(driver.found.renewal.as_deref().unwrap_or_default())
+}
+
+fn failed_renewal(driver: &Driver) -> Explanation {
+    let cause = if driver.found.has_held {
+        "One renewal failed, and the lease ended. B got the lock, but A still answered `held` with `ok`."
+    } else {
+        "One renewal failed, and A sent no further one; B got the lock while A was still working."
+    };
+    Explanation::new(cause, Remedy::RenewAfterError.for_lock(driver))
 }
 
 fn long_work(driver: &Driver) -> Explanation {
     match driver.found.renewal.as_deref() {
         None | Some([]) => Explanation::new(
             "Your lock sends no renewal; B got it while A was still working.",
-            "After each third of the lease, compare the owner and extend the lock in one atomic step. If a task does \
-             that already, do not block its event loop on standard input.",
+            Remedy::Renew.for_lock(driver),
         ),
         Some(commands) => Explanation::new(
             format!("Your holder sends {}, but B got the lock while A was still working.", in_order(commands)),
-            "Renew after each third of the lease until the release, and check the key, the unit and the reply.",
+            Remedy::RenewInTime.for_lock(driver),
         ),
     }
-}
-
-const fn is_redis(driver: &Driver) -> bool {
-    matches!(driver.store, Store::Redis | Store::Nodes)
 }
 
 fn has_any(commands: &[String], among: &[&str]) -> bool {

@@ -98,6 +98,7 @@ async fn get_then_del(case: &Case<'_>) -> Result<(), Failure> {
 
 /// The same with a driver. It is paused while its request is delayed, because it may go on renewing the lease.
 async fn hand_over_at_each_request(case: &Case<'_>) -> Result<(), Failure> {
+    case.needs_short_releases()?;
     let a = case.with_short_session("a").await?;
     warm_up(case, &a).await?;
     let held = a.acquire(case.short()).await?;

@@ -4,7 +4,6 @@
 //! a renewal is delayed in turn. The last play delays nothing, and shows what the holder sends after a pause.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::select_all;
@@ -13,7 +12,7 @@ use lock_testkit::fault::{Armed, Proxy, Request};
 
 use super::{Variant, next_request, requests};
 use crate::contender::Contender;
-use crate::driver::{AFTERMATH, SHORT_LEASE, let_run, longest_stall_in};
+use crate::driver::{AFTERMATH, ROUNDING, SHORT_LEASE, let_run, longest_stall_in};
 use crate::failure::{Failure, NotPlayable};
 use crate::scenario::case::Case;
 use crate::scenario::steps::take_if_free;
@@ -34,9 +33,6 @@ pub(super) const ANOTHERS: Variant = Variant {
 };
 
 async fn anothers(case: &Case<'_>) -> Result<(), Failure> {
-    /// Some locks round their lease up, or add a second to it.
-    const ROUNDING: Duration = Duration::from_millis(1_200);
-
     let a = PausedHolder::start(case).await?;
     if a.delayed.is_empty() {
         let (b, c) = (case.successor("b").await?, case.successor("c").await?);
@@ -70,6 +66,7 @@ pub(super) const EXPIRED: Variant = Variant {
 
 async fn expired(case: &Case<'_>) -> Result<(), Failure> {
     let a = PausedHolder::start(case).await?;
+    case.needs_short_releases()?;
     let b = case.successor("b").await?;
     b.acquire(case.short()).await?.release().await?;
     let_run(AFTERMATH).await;

@@ -1,0 +1,65 @@
+//! One renewal of a driver fails, and the next ones would succeed.
+
+use futures_util::FutureExt;
+use futures_util::future::select_all;
+use lock_testkit::fault::Request;
+
+use super::Variant;
+use super::loss::learns_of_loss;
+use crate::driver::{AFTERMATH, SHORT_LEASE, let_run, longest_stall_in, requests_from, within};
+use crate::failure::{Failure, NotPlayable};
+use crate::scenario::case::Case;
+use crate::scenario::requests::count;
+use crate::strategy::kind::Kind;
+
+pub(super) const LOST: Variant = Variant {
+    id: "S30",
+    steps: &[
+        "A acquires the lock with a short lease, and reads a guarded counter.",
+        "One renewal is lost with its connection. New connections work.",
+        "Two leases later, B tries to acquire the lock. If it gets the lock, it adds one to the counter.",
+        "A is then asked `held`. Unless it reports its loss or has ended, it writes the value that it read plus one.",
+    ],
+    play: |case| lost(case).boxed(),
+};
+
+async fn lost(case: &Case<'_>) -> Result<(), Failure> {
+    let driver = case.driver().ok_or("this variant is only for drivers")?;
+    let renewal = match driver.found.renewal.as_deref() {
+        Some([_, ..]) => requests_from(driver, 1).0,
+        // A session is kept alive by requests that are about no lock.
+        Some([]) if Kind::CONSENSUS(case.kind()) => Request::any(),
+        _ => return Err(NotPlayable::NO_RENEWAL.into()),
+    };
+    case.needs_leases()?;
+    let b = case.contender("b").await?;
+    let a = case.with_short_session("a").await?;
+    let counter = case.table(false);
+    let held = a.acquire(case.short()).await?;
+    let read = a.read(&counter).await?;
+    let_run(AFTERMATH).await;
+
+    let earlier = count(a.proxies(), &renewal);
+    let cuts: Vec<_> = a.proxies().iter().map(|proxy| proxy.when(renewal.clone()).cut()).collect();
+    let seen = select_all(cuts.iter().map(|cut| cut.seen().boxed()));
+    within(SHORT_LEASE * 2, seen).await.ok_or("A sent no renewal")?;
+    // The requests to the other servers may follow.
+    let_run(AFTERMATH).await;
+    let failed = cuts.iter().filter(|cut| cut.times_seen() > 0).count();
+    drop(cuts);
+
+    let longest_stall = longest_stall_in(SHORT_LEASE * 2).await;
+    let Some(other) = b.try_acquire(case.long()).await? else { return Ok(()) };
+    if a.has_ended()? || (driver.found.has_held && learns_of_loss(&a, &held).await?) {
+        return Ok(());
+    }
+    if !driver.found.has_held && count(a.proxies(), &renewal) > earlier + failed {
+        // It has not given up in silence, and it may have told its program.
+        return Err(NotPlayable::NO_HELD.into());
+    }
+    if !driver.found.has_held && longest_stall > SHORT_LEASE / 4 {
+        return Err("A's lease ended, and this machine may have been too slow to renew it".into());
+    }
+    b.increment(&counter, &other).await?;
+    a.write(&counter, read + 1, &held).await.map(drop)
+}
