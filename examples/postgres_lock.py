@@ -1,11 +1,11 @@
-"""A short lock in a table of PostgreSQL that passes `lock-bench faults --strict`. Copy the class Hold, or port it.
+"""A short lock in a table of PostgreSQL that passes `lock-bench faults --strict`. Copy all but `main`, or port it.
 
-The rest of the file makes it a driver. Save it as driver.py, and run:
+`main` makes it a driver. Save the file as driver.py, and run:
 
     python3 -m venv .venv && .venv/bin/pip install 'psycopg[binary]'
     lock-bench faults --stores postgres --driver mine='.venv/bin/python driver.py' --strict
 
-Use one Hold for each piece of work, and do not share it between threads:
+Run CREATE once. Then use one Hold for each piece of work, and do not share it between threads:
 
     hold = Hold(url, "invoices", lease=30)
     hold.acquire()
@@ -122,9 +122,6 @@ class Hold:
         with psycopg.connect(self.url, autocommit=True, connect_timeout=5, tcp_user_timeout=5000) as connection:
             row = connection.execute(statement, values).fetchone()
         return int(row[0]) if row else 0
-
-
-# The driver.
 
 
 def main() -> None:

@@ -1,6 +1,6 @@
-"""A short lock for one Redis that passes `lock-bench faults --strict`. Copy the class Hold, or port it.
+"""A short lock for one Redis that passes `lock-bench faults --strict`. Copy all but `main`, or port it.
 
-The rest of the file makes it a driver. Save it as driver.py, and run:
+`main` makes it a driver. Save the file as driver.py, and run:
 
     python3 -m venv .venv && .venv/bin/pip install redis
     lock-bench faults --stores redis --driver mine='.venv/bin/python driver.py' --strict
@@ -103,9 +103,6 @@ class Hold:
     def run(self, script: str) -> int:
         lease_ms = round(self.lease * 1000)
         return int(self.store.register_script(script)([self.key, "lock-tokens"], [self.owner, lease_ms]) or 0)
-
-
-# The driver.
 
 
 def main() -> None:

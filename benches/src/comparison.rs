@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Instant;
 
+use lock_lab::driver::FAIL_ONLY_IF_BROKEN;
 use lock_lab::existing::ExistingServers;
 use lock_lab::failure::{Failure, NotPlayable};
 use lock_lab::matrix::{self, Cell};
@@ -82,7 +83,10 @@ pub(crate) async fn run(plan: &Plan, program: &Path, progress: &mut Progress) ->
     comparison.interrupted = interrupted;
     comparison.took_s = round(watch.elapsed().as_secs_f64());
     let is_own = |fault: &FaultResult| comparison.verdicts.iter().any(|verdict| verdict.strategy == fault.strategy);
-    let is_allowed = |fault: &FaultResult| is_own(fault) && allowed.contains(&&*fault.scenario);
+    let is_allowed = |fault: &FaultResult| {
+        let id = &*fault.scenario;
+        (is_own(fault) && allowed.contains(&id)) || (fault.is_of_driver() && FAIL_ONLY_IF_BROKEN.contains(&id))
+    };
     comparison.as_documented &= comparison.faults.iter().all(|fault| fault.as_documented || is_allowed(fault))
         && comparison.unsound().next().is_none();
     Ok(comparison)

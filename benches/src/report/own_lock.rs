@@ -66,8 +66,10 @@ pub(super) struct Item<'a> {
 }
 
 impl Item<'_> {
-    fn counts_for_strict(&self) -> bool {
-        self.entries.iter().any(|entry| entry.strict != Strict::Passes)
+    /// Whether it counts for `--strict`, or one of its plays went wrong.
+    fn needs_attention(&self, findings: &Findings<'_>, verdict: &Verdict) -> bool {
+        let went_wrong = |entry: &Entry| findings.is_surprise(&entry.scenario, &verdict.strategy);
+        self.entries.iter().any(|entry| entry.strict != Strict::Passes || went_wrong(entry))
     }
 
     fn lines(&self, remedy_label: &str) -> [String; 3] {
@@ -140,7 +142,7 @@ pub(super) fn strict(run: &Comparison, verdict: &Verdict) -> (&'static str, Opti
     ("This lock fails --strict. To accept it as it is:", Some(format!("--strict --allow {}", ids.join(","))))
 }
 
-/// The verdicts. A terminal explains only what counts for `--strict`, and gives the rest of each group one line.
+/// The verdicts. A terminal explains only what needs attention, and gives the rest of each group one line.
 pub(super) fn write(document: &mut Document, findings: &Findings<'_>) {
     let is_brief = document.medium == Medium::Output;
     for verdict in &findings.run.verdicts {
@@ -149,13 +151,14 @@ pub(super) fn write(document: &mut Document, findings: &Findings<'_>) {
         let mut summaries = Vec::new();
         for Group { title, remedy_label, items } in Group::all(findings, verdict) {
             let (explained, named): (Vec<_>, Vec<_>) =
-                items.iter().partition(|item| !is_brief || item.counts_for_strict());
+                items.iter().partition(|item| !is_brief || item.needs_attention(findings, verdict));
             if !explained.is_empty() {
                 document.paragraph(&format!("{title}:"));
                 document.list_of_lines(explained.iter().map(|item| item.lines(remedy_label)));
             }
             let ids = named.iter().flat_map(|item| &item.entries).map(|entry| &*entry.scenario);
-            summaries.extend(summary(title, ids).map(|line| line + " See the report."));
+            let title = if explained.is_empty() { title.to_owned() } else { format!("{title} either") };
+            summaries.extend(summary(&title, ids).map(|line| line + " See the report."));
         }
         summaries.extend(summary(SURVIVED, survived(findings, verdict).iter().map(|cell| &*cell.scenario)));
         document.lines(summaries);

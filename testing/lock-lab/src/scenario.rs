@@ -278,7 +278,7 @@ impl Scenario {
     /// What happens with a driver, if that differs from [`steps`](Self::steps).
     #[must_use]
     pub fn driver_steps(&self) -> &'static [&'static str] {
-        Variant::of(self).map_or(&[], |variant| variant.steps)
+        with_driver::steps(self)
     }
 
     /// Plays the scenario with a strategy to which it applies.

@@ -118,7 +118,8 @@ impl Verdict {
                     } else {
                         "If the machine was busy, run the check again. Otherwise read the time line in the report."
                     };
-                    (&mut verdict.not_tested, Explanation::new(format!("The play ended early: {why}."), remedy), true)
+                    let why = Explanation::new(format!("The play ended early: {why}."), remedy);
+                    (&mut verdict.not_tested, why, !FAIL_ONLY_IF_BROKEN.contains(&id))
                 }
                 Some(_) if !broke(id) => continue,
                 Some(_) if id == "S30" && broke("S67") => {
@@ -212,13 +213,12 @@ fn not_played(reason: NotPlayable) -> Explanation {
             "Answer `try` with `ok` once the holder's lease has ended. The lease is the driver's last argument, and \
              may differ between clients. If a crashed holder blocks the lock (S52), fix that first."
         }
-        NotPlayable::NO_LEASE | NotPlayable::ENDS_WITH_SESSION => "There is nothing to test for this kind of lock.",
+        NotPlayable::NO_LEASE | NotPlayable::ENDS_WITH_SESSION => "You cannot with this kind of lock, and need not.",
         NotPlayable::NO_RELEASE => {
             "If your lock skips its release near the end of its lease, let the driver make that margin a tenth of the \
              lease."
         }
         NotPlayable::NO_ROW => "Check in your code that a renewal which changes no row ends the work.",
-        NotPlayable::UNFINISHED => "Read the time line in the report. If the machine was busy, run the check again.",
         _ => "Answer each command only after the store has answered, and renew the lock until its release.",
     };
     Explanation::new(format!("Not run, because {reason}."), remedy)

@@ -46,7 +46,7 @@ fn plays_that_held(findings: &Findings<'_>, verdict: &Verdict) -> Markup {
     let plays = survived(findings, verdict);
     html! {
         @if !plays.is_empty() {
-            p.note {
+            p {
                 b { (SURVIVED) ":" }
                 @for (at, cell) in plays.iter().enumerate() {
                     (if at == 0 { " " } else { "; " })

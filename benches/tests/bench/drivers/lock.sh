@@ -39,7 +39,7 @@ take() {
         speaks-json)
             bash -c 'exec 3<>"/dev/tcp/127.0.0.1/$0"; echo "POST /v3/kv/txn HTTP/1.1 " >&3; cat <&3' "${url##*:}" >&2
             ;;
-        fails-open) ! reply=$(call SET "$key" "$owner" NX PX "$lease") || [ "$reply" = OK ] ;;
+        fails-open) take_or_fail_open ;;
         takes-any-reply) [ -n "$(call SET "$key" "$owner" NX PX "$lease")" ] ;;
         # The entry has no ttl. Its value is its expiry time.
         takes-over)
@@ -53,18 +53,26 @@ take() {
     esac
 }
 
+# It ends at an error of the server, which must not hide its answer to an error of the connection.
+take_or_fail_open() {
+    reply=$(call SET "$key" "$owner" NX PX "$lease") || return 0
+    case $reply in OK) ;; "") false ;; *) exit 3 ;; esac
+}
+
 renew() {
     while sleep "$((lease / 4))e-3"; do
         case $flaw in
             checks-then-renews) [ "$(call GET "$key")" = "$owner" ] && call PEXPIRE "$key" "$lease" ;;
             renews-upwards) call EVAL "$UPWARDS" 1 "$key" "$lease" ;;
-            renews-when-refused | renews-on*) call EVAL "$IF_OWN" 1 "$key" "$owner" "$lease" ;;
-            renews-until-an-error) call EVAL "$IF_OWN" 1 "$key" "$owner" "$lease" || return ;;
+            renews-when-refused | renews-on*) renew_own ;;
+            # Like many libraries, it repeats a request once if the connection breaks.
+            renews-until-an-error) [ -z "$(renew_own || renew_own)" ] || return ;;
             renews-in-seconds) call EXPIRE "$key" "$lease" ;;
             renews-by-set | renews-for-ever) call SET "$key" "$owner" PX "$lease" ;;
         esac
     done
 }
+renew_own() { call EVAL "$IF_OWN" 1 "$key" "$owner" "$lease"; }
 IF_OWN="if redis.call('GET', KEYS[1]) == ARGV[1] then redis.call('PEXPIRE', KEYS[1], ARGV[2]) end"
 UPWARDS="redis.call('PEXPIRE', KEYS[1], math.max(ARGV[1], redis.call('PTTL', KEYS[1])))"
 
@@ -84,7 +92,8 @@ while read -r command name; do
         dies,* | dies-in-a-fault,*,S07*) printf '<b>\033[2Jgone\n' >&2 && exit 3 ;;
         chats,*) echo "locking $name" ;;
         hangs,* | hangs-in-S18,*,S18*) wait ;;
-        dies-at-an-error,try,S68*) exit 3 ;;
+        dies-in-S28,try,S28*) exit 3 ;;
+        fails-open-in-acquire,acquire,*) until take_or_fail_open; do sleep 0.1; done && granted ;;
         keeps-a-margin,release,*) if [ "$lease" -gt 3000 ]; then call DEL "$key" >&2; fi && echo ok ;;
         careless,token,*) echo 1 ;;
         forgets-its-loss,held,S59*) echo "${second_answer:-lost}" && second_answer=ok ;;

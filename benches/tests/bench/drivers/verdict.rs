@@ -115,7 +115,7 @@ fn a_lock_that_excludes_nobody_fails_and_gets_no_other_cause() {
 
 #[test]
 fn an_error_is_no_grant_whether_it_comes_from_the_connection_or_from_the_server() {
-    for flaw in ["fails-open", "takes-any-reply"] {
+    for flaw in ["fails-open", "fails-open-in-acquire", "takes-any-reply"] {
         must_fix("S68", script("mine", flaw), &[("S68", "although the store gave only errors")]);
     }
 }
@@ -151,8 +151,9 @@ fn what_may_be_on_purpose_gets_a_warning_and_passes() {
 
 #[test]
 fn a_fault_that_older_lines_with_allow_do_not_name_fails_only_a_lock_that_it_breaks() {
-    let run = Run::of("faults S68 --stores redis --strict", &[script("mine", "dies-at-an-error")]).json();
-    assert_eq!(row(&run, "mine", "observed"), ["not_played"]);
+    let run = Run::of("faults S28 --stores redis --strict", &[script("mine", "dies-in-S28")]);
+    assert_eq!(row(&run.json(), "mine", "observed"), ["inconclusive"]);
+    assert!(run.stdout.contains("(exit status: 3)"), "{}", run.stdout);
     Run::of("faults S12 --stores redis --strict", &[script("mine", "never-expires")]).json();
 }
 

@@ -14,7 +14,8 @@ use crate::deployment::Deployment;
 use crate::failure::Failure;
 use crate::scenario::case::Case;
 use crate::scenario::requests::{begins_to_wait, count};
-use crate::strategy::kind::Store;
+use crate::strategy::kind::{Kind, Store};
+use crate::transcript::log_action_on_store;
 
 /// Acquires and releases the lock once, so that the servers know the scripts and ZooKeeper has the lock's path.
 /// Otherwise the first request that takes the lock is refused, and the client sends another one.
@@ -83,6 +84,31 @@ pub(super) async fn take_if_free(case: &Case<'_>, client: &RemoteClient) -> Resu
 /// B connects, and tries to acquire the lock that A holds.
 pub(super) async fn new_client_tries(case: &Case<'_>, deployment: &Deployment) -> Result<(), Failure> {
     take_if_free(case, &*case.contender_at("b", deployment, Setup::lenient()).await?).await
+}
+
+/// Whether the lab can make the servers answer each write with an error.
+pub(super) fn can_refuse_writes(case: &Case<'_>) -> bool {
+    Kind::REDIS(case.kind()) && !case.lab.existing().contains(case.store())
+}
+
+/// Runs these steps while the servers answer each write with an error, if [they can](can_refuse_writes).
+pub(super) async fn while_writes_are_refused<T>(
+    case: &Case<'_>,
+    steps: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
+    if !can_refuse_writes(case) {
+        return steps.await;
+    }
+    let servers = case.lab.each_redis(case.store())?;
+    let require_replicas = |count| {
+        servers.iter().try_for_each(|server| server.command::<()>(&["CONFIG", "SET", "min-replicas-to-write", count]))
+    };
+    log_action_on_store("refuses every write");
+    require_replicas("99")?;
+    let result = steps.await;
+    require_replicas("0")?;
+    log_action_on_store("accepts writes again");
+    result
 }
 
 /// How soon a waiter must get a lock that is free. A waiter that missed the notification is always later: it sleeps for

@@ -14,7 +14,7 @@ use lock_testkit::history::{Anomaly, Event, Op, Phase, Violation};
 use super::case::Case;
 use super::{Expected, Observed, Outcome, PlayFn, Scenario};
 use crate::contender::Contender;
-use crate::driver::{Driver, FAIL_ONLY_IF_BROKEN, LONG_LEASE, MOST_REQUESTS, SCENARIOS, SHORT_LEASE, within};
+use crate::driver::{Driver, LONG_LEASE, MOST_REQUESTS, SCENARIOS, SHORT_LEASE, within};
 use crate::failure::NotPlayable;
 use crate::lab::Lab;
 use crate::strategy::Strategy;
@@ -23,7 +23,7 @@ use crate::strategy::kind::Kind;
 /// The steps for drivers of a scenario whose own steps read the store, or call a backend directly.
 pub(super) struct Variant {
     id: &'static str,
-    pub(super) steps: &'static [&'static str],
+    steps: &'static [&'static str],
     pub(super) play: PlayFn,
 }
 
@@ -42,36 +42,30 @@ impl Variant {
     }
 }
 
-/// Plays the scenario, if it applies to the driver.
+/// What happens with a driver, if that differs from the steps of the scenario or these speak of our own strategies.
+pub(super) fn steps(scenario: &Scenario) -> &'static [&'static str] {
+    match scenario.id {
+        "S01" => &[
+            "A tries to acquire the lock. The store applies one of its requests, and the network delays the reply.",
+            "A is killed.",
+            "A new client must get the lock after A's lease has ended.",
+        ],
+        "S04" => &[
+            "A tries to acquire the lock. The reply to one of its requests is lost with its connection.",
+            "After an error, A tries again. If it gets the lock, it releases it.",
+            "No client believes that it holds the lock now, so a new client must get it at once.",
+        ],
+        _ => Variant::of(scenario).map_or(&[], |variant| variant.steps),
+    }
+}
+
+/// Plays the scenario. If it disturbs a request, it is played once for each request of that call. Returns the first
+/// play in which the lock did not hold, or else the last one that took effect.
 pub(super) async fn run(scenario: &Scenario, lab: &Lab, strategy: &Strategy, driver: &Driver) -> Outcome {
+    let without_play = |observed| Outcome { observed, ..Outcome::not_played(Expected::Nothing) };
     if let Some(reason) = why_not(scenario.id, driver) {
         return without_play(Observed::LeftOut(reason));
     }
-    let mut outcome = each_turn(scenario, lab, strategy).await;
-    if FAIL_ONLY_IF_BROKEN.contains(&scenario.id) && matches!(outcome.observed, Observed::Inconclusive(_)) {
-        outcome.observed = Observed::LeftOut(NotPlayable::UNFINISHED);
-    }
-    outcome
-}
-
-/// Why a fault cannot happen to this kind of lock.
-fn why_not(id: &str, driver: &Driver) -> Option<NotPlayable> {
-    match id {
-        _ if !SCENARIOS.contains(&id) => Some(NotPlayable::UNKNOWN_LOCK),
-        "S07" | "S07+f" | "S18" | "S19" | "S29" | "S31" if driver.found.has_no_lease() => Some(NotPlayable::NO_LEASE),
-        "S12" | "S30" | "S69" if driver.found.ends_with_connection => Some(NotPlayable::NO_LEASE),
-        "S12" | "S69" if Kind::CONSENSUS(Kind::Driver(driver.store)) => Some(NotPlayable::ENDS_WITH_SESSION),
-        _ => None,
-    }
-}
-
-fn without_play(observed: Observed) -> Outcome {
-    Outcome { observed, ..Outcome::not_played(Expected::Nothing) }
-}
-
-/// If the scenario disturbs a request, it is played once for each request of that call. Returns the first play in which
-/// the lock did not hold, or else the last one that took effect.
-async fn each_turn(scenario: &Scenario, lab: &Lab, strategy: &Strategy) -> Outcome {
     let mut earlier = None;
     for turn in 1..=MOST_REQUESTS {
         let outcome = scenario.conclude(lab, strategy, turn).await;
@@ -85,6 +79,17 @@ async fn each_turn(scenario: &Scenario, lab: &Lab, strategy: &Strategy) -> Outco
         });
     }
     without_play(Observed::Inconclusive(format!("one call of the driver sends more than {MOST_REQUESTS} requests")))
+}
+
+/// Why a fault cannot happen to this kind of lock.
+fn why_not(id: &str, driver: &Driver) -> Option<NotPlayable> {
+    match id {
+        _ if !SCENARIOS.contains(&id) => Some(NotPlayable::UNKNOWN_LOCK),
+        "S07" | "S07+f" | "S18" | "S19" | "S29" | "S31" if driver.found.has_no_lease() => Some(NotPlayable::NO_LEASE),
+        "S30" | "S69" if driver.found.ends_with_connection => Some(NotPlayable::NO_LEASE),
+        "S12" | "S69" if Kind::CONSENSUS(Kind::Driver(driver.store)) => Some(NotPlayable::ENDS_WITH_SESSION),
+        _ => None,
+    }
 }
 
 /// Whether an anomaly is real, and is due to this scenario. The history has only guessed the driver's deadlines and the

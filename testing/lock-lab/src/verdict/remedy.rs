@@ -173,8 +173,8 @@ impl Remedy {
                 "Renew after each third of the lease until the release, and check the key, the unit and the reply."
             }
             (Self::RenewAfterError, _) => {
-                "Catch the error, connect again, and go on renewing. A lease after the last successful renewal was \
-                 sent, stop the work, and answer `held` with `lost`."
+                "Catch the error, connect again, and go on renewing. Stop the work once a whole lease has passed \
+                 since you sent the last successful renewal."
             }
             (Self::HeedRefusal, _) => {
                 "Check the reply of each renewal. If it has extended nothing, count the lock as lost for good, and \
@@ -185,8 +185,8 @@ impl Remedy {
                  count the lock as lost for good."
             }
             (Self::NoticeLoss, _) => {
-                "Count the lock as lost for good if a renewal is refused, or a lease after the last successful one was \
-                 sent. Or compare the owner in the store, and take an error for a loss."
+                "Count the lock as lost for good if a renewal is refused, or once a whole lease has passed since you \
+                 sent the last successful one. Or compare the owner in the store, and take an error for a loss."
             }
         }
     }

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::try_join_all;
-use lock_testkit::RedisServer;
+use futures_util::future::join_all;
 use lock_testkit::history::Anomaly;
 
 use crate::contender::Contender;
@@ -12,10 +11,9 @@ use crate::driver::{SHORT_LEASE, within};
 use crate::failure::Failure;
 use crate::scenario::Expected::Holds;
 use crate::scenario::case::Case;
-use crate::scenario::steps::new_client_tries;
+use crate::scenario::steps::{can_refuse_writes, new_client_tries, while_writes_are_refused};
 use crate::scenario::{Scenario, need};
 use crate::strategy::kind::Kind;
-use crate::transcript::log_action_on_store;
 
 pub(super) const STORE_ERRORS: Scenario = Scenario {
     id: "S68",
@@ -23,6 +21,7 @@ pub(super) const STORE_ERRORS: Scenario = Scenario {
     title: "the store gives errors, and the client tries to acquire the lock",
     steps: &[
         "A's connections are cut, and new ones are refused. A tries to acquire the free lock.",
+        "With a driver, D is cut off too, and waits for the lock.",
         "On Redis, the servers also refuse every write. C stays connected, and tries too.",
         "If one of them claims to have the lock, the errors end, and B tries to acquire it.",
     ],
@@ -37,35 +36,24 @@ pub(super) const STORE_ERRORS: Scenario = Scenario {
 const RETRIES_OF_A_DRIVER: Duration = Duration::from_secs(12);
 
 async fn store_errors(case: &Case<'_>) -> Result<(), Failure> {
-    let can_configure = Kind::REDIS(case.kind()) && !case.lab.existing().contains(case.store());
-    let servers = if can_configure { case.lab.each_redis(case.store())? } else { &[] };
     let a = case.contender("a").await?;
-    let c = if can_configure { Some(case.contender("c").await?) } else { None };
-    for proxy in a.proxies() {
+    let waiter = if case.is_driver() { Some(case.contender("d").await?) } else { None };
+    let connected = if can_refuse_writes(case) { Some(case.contender("c").await?) } else { None };
+    for proxy in [&a].into_iter().chain(&waiter).flat_map(Contender::proxies) {
         proxy.refuse_connections();
         proxy.cut_connections();
     }
-    if can_configure {
-        log_action_on_store("refuses every write");
-    }
-    require_replicas(servers, "99")?;
-    let answers = try_join_all([&a].into_iter().chain(&c).map(|client| claims_the_lock(case, client))).await;
-    // The next scenario uses the same servers.
-    require_replicas(servers, "0")?;
-    if answers?.contains(&true) {
+    let limit = if case.is_driver() { RETRIES_OF_A_DRIVER } else { SHORT_LEASE };
+    let claims = while_writes_are_refused(case, async {
+        let mut attempts = vec![a.trying(case.long())?];
+        attempts.extend(connected.as_ref().map(|client| client.trying(case.long())).transpose()?);
+        attempts.extend(waiter.as_ref().map(|client| client.acquiring(case.long(), limit)).transpose()?);
+        // A client that has ended, or still waits for its store, has claimed nothing.
+        let outcomes = join_all(attempts.into_iter().map(|attempt| within(limit, attempt.outcome()))).await;
+        Ok(outcomes.iter().filter(|outcome| matches!(outcome, Some(Ok(Ok(_held))))).count())
+    });
+    if claims.await? > 0 {
         new_client_tries(case, &case.lab.deployment(case.store())?).await?;
     }
     Ok(())
-}
-
-/// A client that still waits for its store has claimed nothing.
-async fn claims_the_lock(case: &Case<'_>, client: &Contender) -> Result<bool, Failure> {
-    let limit = if case.is_driver() { RETRIES_OF_A_DRIVER } else { SHORT_LEASE };
-    let outcome = within(limit, client.trying(case.long())?.outcome()).await.transpose()?;
-    Ok(outcome.is_some_and(|outcome| outcome.is_ok()))
-}
-
-/// With fewer replicas than this, a Redis answers each write with an error.
-fn require_replicas(servers: &[RedisServer], count: &str) -> Result<(), Failure> {
-    Ok(servers.iter().try_for_each(|server| server.command(&["CONFIG", "SET", "min-replicas-to-write", count]))?)
 }

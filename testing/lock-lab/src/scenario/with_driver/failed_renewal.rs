@@ -10,6 +10,7 @@ use crate::driver::{AFTERMATH, SHORT_LEASE, let_run, longest_stall_in, requests_
 use crate::failure::{Failure, NotPlayable};
 use crate::scenario::case::Case;
 use crate::scenario::requests::count;
+use crate::scenario::steps::while_writes_are_refused;
 use crate::strategy::kind::Kind;
 
 pub(super) const LOST: Variant = Variant {
@@ -17,6 +18,7 @@ pub(super) const LOST: Variant = Variant {
     steps: &[
         "A acquires the lock with a short lease, and reads a guarded counter.",
         "One renewal is lost with its connection. New connections work.",
+        "A client library may repeat it at once, so a Redis also refuses writes for a moment.",
         "Two leases later, B tries to acquire the lock. If it gets the lock, it adds one to the counter.",
         "A is then asked `held`. Unless it reports its loss or has ended, it writes the value that it read plus one.",
     ],
@@ -39,13 +41,15 @@ async fn lost(case: &Case<'_>) -> Result<(), Failure> {
     let read = a.read(&counter).await?;
     let_run(AFTERMATH).await;
 
-    let earlier = count(a.proxies(), &renewal);
     let cuts: Vec<_> = a.proxies().iter().map(|proxy| proxy.when(renewal.clone()).cut()).collect();
-    let seen = select_all(cuts.iter().map(|cut| cut.seen().boxed()));
-    within(SHORT_LEASE * 2, seen).await.ok_or("A sent no renewal")?;
-    // The requests to the other servers may follow.
-    let_run(AFTERMATH).await;
-    let failed = cuts.iter().filter(|cut| cut.times_seen() > 0).count();
+    let failing = while_writes_are_refused(case, async {
+        let seen = select_all(cuts.iter().map(|cut| cut.seen().boxed()));
+        within(SHORT_LEASE * 2, seen).await.ok_or("A sent no renewal")?;
+        // The library's own repetition may follow, and the requests to the other servers.
+        let_run(AFTERMATH * 2).await;
+        Ok(count(a.proxies(), &renewal))
+    });
+    let sent_until_failure = failing.await?;
     drop(cuts);
 
     let longest_stall = longest_stall_in(SHORT_LEASE * 2).await;
@@ -53,7 +57,7 @@ async fn lost(case: &Case<'_>) -> Result<(), Failure> {
     if a.has_ended()? || (driver.found.has_held && learns_of_loss(&a, &held).await?) {
         return Ok(());
     }
-    if !driver.found.has_held && count(a.proxies(), &renewal) > earlier + failed {
+    if !driver.found.has_held && count(a.proxies(), &renewal) > sent_until_failure {
         // It has not given up in silence, and it may have told its program.
         return Err(NotPlayable::NO_HELD.into());
     }

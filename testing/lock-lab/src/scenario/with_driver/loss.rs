@@ -8,7 +8,7 @@ use lock_testkit::fault::Proxy;
 use super::Variant;
 use crate::contender::Contender;
 use crate::contender::handles::RemoteHold;
-use crate::driver::{SHORT_LEASE, let_run, within};
+use crate::driver::{BadDriver, SHORT_LEASE, let_run, within};
 use crate::failure::{Failure, NotPlayable};
 use crate::scenario::case::Case;
 use crate::transcript::log_action_on;
@@ -38,7 +38,11 @@ async fn silent(case: &Case<'_>) -> Result<(), Failure> {
     }
     let other = b.acquire(case.long()).await?;
     b.increment(&counter, &other).await?;
-    let mut knows = learns_of_loss(&a, &held).await?;
+    let mut knows = match learns_of_loss(&a, &held).await {
+        // A program that ends with its connection does no further work.
+        Err(error) if driver.found.has_no_lease() && error.is::<BadDriver>() => return Ok(()),
+        knows => knows?,
+    };
     if knows {
         // Its answer may have been a mere timeout, and any reply of the store may restore its trust.
         a.proxies().iter().for_each(Proxy::heal);
