@@ -20,11 +20,12 @@ import psycopg
 
 connection = psycopg.connect(sys.argv[1], autocommit=True)
 functions = {"try": "pg_try_advisory_lock", "acquire": "pg_try_advisory_lock", "release": "pg_advisory_unlock"}
+call = lambda function, name: connection.execute(f"SELECT {function}(hashtext(%s))", [name]).fetchone()[0]
 print("ready")
 for line in sys.stdin:
     command, name = line.split()[:2]
     try:
-        is_done = command == "held" or connection.execute(f"SELECT {functions[command]}(hashtext(%s))", [name]).fetchone()[0]
+        is_done = command == "held" or call(functions[command], name)
         print("ok" if is_done else "lost" if command == "release" else "busy")
     except (KeyError, psycopg.Error):
         print("error")

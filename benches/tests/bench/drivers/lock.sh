@@ -60,7 +60,9 @@ take_or_fail_open() {
 }
 
 renew() {
-    while sleep "$((lease / 4))e-3"; do
+    pause=$((lease / 4))
+    if [ "$flaw" = renews-too-late ]; then pause=$((lease * 7 / 4)); fi
+    while sleep "${pause}e-3"; do
         case $flaw in
             checks-then-renews) [ "$(call GET "$key")" = "$owner" ] && call PEXPIRE "$key" "$lease" ;;
             renews-upwards) call EVAL "$UPWARDS" 1 "$key" "$lease" ;;
@@ -68,7 +70,7 @@ renew() {
             # Like many libraries, it repeats a request once if the connection breaks.
             renews-until-an-error) [ -z "$(renew_own || renew_own)" ] || return ;;
             renews-in-seconds) call EXPIRE "$key" "$lease" ;;
-            renews-by-set | renews-for-ever) call SET "$key" "$owner" PX "$lease" ;;
+            renews-by-set | renews-for-ever | renews-too-late) call SET "$key" "$owner" PX "$lease" ;;
         esac
     done
 }

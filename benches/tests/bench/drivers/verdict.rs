@@ -183,6 +183,11 @@ mod full {
     }
 
     #[test]
+    fn a_late_renewal_does_not_hide_the_end_of_the_lease() {
+        must_fix("S67", script("mine", "renews-too-late"), &[("S67", "B got the lock while A was still working")]);
+    }
+
+    #[test]
     fn each_request_of_a_renewal_is_delayed_in_turn() {
         let cause = "GET and then PEXPIRE; B got the lock in between";
         must_fix("S29 S31", script("mine", "checks-then-renews"), &[("S29", cause)]);

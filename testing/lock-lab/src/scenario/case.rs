@@ -107,7 +107,8 @@ impl Case<'_> {
         self.driver().map_or(0, |driver| driver.found.awaited_replicas)
     }
 
-    /// Fails if the locks of a crashed driver do not end with their lease. That a lock is still held then proves nothing.
+    /// Fails if the locks of a driver end neither with their lease nor with their connection. That a lock is still held
+    /// then proves nothing.
     pub(super) fn needs_leases(&self) -> Result<(), NotPlayable> {
         if self.driver().is_some_and(|driver| driver.found.outlasts_its_lease && !driver.found.ends_with_connection) {
             Err(NotPlayable::NO_EXPIRY)

@@ -21,7 +21,7 @@ pub(super) const LONG_WORK: Scenario = Scenario {
     steps: &[
         "A acquires the lock with a short lease, and reads a guarded counter.",
         "A works for twice as long as its lease. Nothing keeps it from renewing the lease.",
-        "B tries to acquire the lock. If it gets the lock, it adds one to the counter.",
+        "B tries to acquire the lock after each lease. If it gets the lock, it adds one to the counter.",
         "A writes the value that it read plus one.",
     ],
     breaks_by: &[Anomaly::LostUpdate],
@@ -45,9 +45,17 @@ async fn long_work(case: &Case<'_>) -> Result<(), Failure> {
     let held = a.acquire(Lease::renewed(ttl)).await?;
     let read = a.read(&counter).await?;
     let requests = count(a.proxies(), &Request::any());
-    let longest_stall = longest_stall_in(ttl * 2).await;
-    let may_renew = count(a.proxies(), &Request::any()) > requests;
-    let other = b.try_acquire(case.long()).await?;
+    let mut longest_stall = Duration::ZERO;
+    let mut other = None;
+    // By the second attempt, a renewal that comes too late may have revived the entry.
+    for work in [ttl * 5 / 4, ttl * 3 / 4] {
+        if other.is_none() {
+            longest_stall = longest_stall.max(longest_stall_in(work).await);
+            other = b.try_acquire(case.long()).await?;
+        }
+    }
+    let is_known_to_renew = case.driver().is_some_and(|driver| driver.found.renewal.is_some());
+    let may_renew = is_known_to_renew || count(a.proxies(), &Request::any()) > requests;
     let was_too_slow = match &other {
         Some(_) if case.is_driver() => may_renew && longest_stall > ttl / 4,
         _ => !held.is_held().await?,
