@@ -46,7 +46,8 @@ pub(crate) fn trials() -> Vec<Trial> {
             self.token = self.run(ACQUIRE)"#;
         let program = POSTGRES.replace("\n            self.token = self.run(ACQUIRE)", takes_over);
         let (verdict, _) = judge(Store::Postgres, &program, &["S12"])?;
-        let entry = verdict.fix.iter().find(|entry| entry.scenario == "S12").ok_or(format!("{verdict:#?}"))?;
+        assert_eq!(ids(&verdict.fix), ["S12"], "{verdict:#?}");
+        let entry = &verdict.fix[0];
         assert!(entry.cause.contains("SELECT, DELETE and then INSERT") && entry.remedy.contains("ON CONFLICT"));
         Ok(())
     });
