@@ -199,8 +199,8 @@ impl Remedy {
                 "Renew after each third of the lease until the release, and check the key, the unit and the reply."
             }
             (Self::RenewAfterError, _) => {
-                "Catch the error, connect again, and go on renewing. Let the work itself stop a whole lease after you \
-                 sent the acquire or the last successful renewal."
+                "Catch the error, connect again, and retry after a tenth of the lease. Let the work itself stop a \
+                 whole lease after you sent the acquire or the last successful renewal."
             }
             (Self::HeedRefusal, _) => {
                 "Check the reply of each renewal. If it has extended nothing, count the lock as lost for good, and \

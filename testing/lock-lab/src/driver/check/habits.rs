@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use lock_core::Moment;
-use lock_testkit::fault::Proxy;
+use lock_testkit::fault::{Proxy, Request};
 use nix::sys::signal::Signal;
 
 use super::{NO_GRANT, NO_SHORT_GRANT, expect_ok, is_busy, new_key};
@@ -33,12 +33,12 @@ pub(super) async fn ends_with_connection(driver: &Driver, at: &Deployment, rival
     }
     let key = new_key();
     let holder = Program::start(driver, &at.urls(), LONG_LEASE, None).await?;
-    let halfway = Moment::now().saturating_add(LONG_LEASE / 2);
+    let end = Moment::now().saturating_add(PATIENCE);
     expect_ok(&holder, "try", &key, NO_GRANT).await?;
     holder.processes().kill()?;
     for _ in 0..ATTEMPTS {
         let_run(AFTERMATH).await;
-        if halfway.remaining().is_zero() {
+        if end.remaining().is_zero() {
             break;
         }
         if !is_busy(rival, &key).await? {
@@ -59,13 +59,13 @@ pub(super) async fn skips_short_release(driver: &Driver, at: &Deployment, rival:
     let holder = Program::start(driver, &at.urls_through(&proxies), SHORT_LEASE, None).await?;
     let in_time = Moment::now().saturating_add(AT_ONCE);
     expect_ok(&holder, "acquire", &key, NO_SHORT_GRANT).await?;
-    let earlier = requests(driver, &proxies);
+    let earlier = requests(driver, &proxies, &key);
     holder.ask("release", &key).await?;
     if in_time.remaining().is_zero() {
         return Ok(false);
     }
     let_run(AFTERMATH).await;
-    Ok(requests(driver, &proxies) == earlier && is_busy(rival, &key).await?)
+    Ok(requests(driver, &proxies, &key) == earlier && is_busy(rival, &key).await?)
 }
 
 /// Whether a holder goes on renewing a lock that another client has taken while the holder was paused.
@@ -84,12 +84,17 @@ pub(super) async fn renews_lost_lock(driver: &Driver, at: &Deployment) -> Result
     holder.processes().signal(Signal::SIGCONT)?;
     // It learns of its loss from the first renewal, and may then send a release.
     let_run(SHORT_LEASE / 2).await;
-    let earlier = requests(driver, &proxies);
+    let earlier = requests(driver, &proxies, &key);
     let_run(SHORT_LEASE).await;
-    Ok(requests(driver, &proxies) > earlier + proxies.len())
+    Ok(requests(driver, &proxies, &key) > earlier + proxies.len())
 }
 
-/// How many requests about locks have passed these proxies.
-fn requests(driver: &Driver, proxies: &[Proxy]) -> usize {
-    proxies.iter().flat_map(Proxy::recent).filter(|words| driver.may_concern_a_lock(words)).count()
+/// How many requests about this lock have passed these proxies. If none has its name, all requests about locks count.
+fn requests(driver: &Driver, proxies: &[Proxy], key: &str) -> usize {
+    let all: Vec<_> = proxies.iter().flat_map(Proxy::recent).filter(|words| driver.may_concern_a_lock(words)).collect();
+    let has_its_name = Request::any().with_part(key);
+    match all.iter().filter(|words| has_its_name.matches(words)).count() {
+        0 => all.len(),
+        count => count,
+    }
 }

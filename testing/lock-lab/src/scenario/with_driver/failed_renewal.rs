@@ -41,6 +41,9 @@ async fn lost(case: &Case<'_>) -> Result<(), Failure> {
     let read = a.read(&counter).await?;
     let_run(AFTERMATH).await;
 
+    // A library may send each request of the failed renewal twice. Anything more is the lock's own doing.
+    let commands = driver.found.renewal.as_ref().map_or(0, Vec::len).max(1);
+    let with_one_renewal = count(a.proxies(), &renewal) + 2 * commands * a.proxies().len();
     let cuts: Vec<_> = a.proxies().iter().map(|proxy| proxy.when(renewal.clone()).cut()).collect();
     let failing = while_writes_are_refused(case, async {
         let seen = select_all(cuts.iter().map(|cut| cut.seen().boxed()));
@@ -49,7 +52,7 @@ async fn lost(case: &Case<'_>) -> Result<(), Failure> {
         let_run(AFTERMATH * 2).await;
         Ok(count(a.proxies(), &renewal))
     });
-    let sent_until_failure = failing.await?;
+    let sent_until_failure = failing.await?.min(with_one_renewal);
     drop(cuts);
 
     let longest_stall = longest_stall_in(SHORT_LEASE * 2).await;

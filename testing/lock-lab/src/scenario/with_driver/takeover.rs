@@ -1,6 +1,7 @@
 //! Two drivers race for the entry of a crashed holder.
 
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use futures_util::FutureExt;
 use lock_core::Moment;
@@ -13,6 +14,9 @@ use crate::driver::{ROUNDING, SHORT_LEASE, let_run, within};
 use crate::failure::{Failure, NotPlayable};
 use crate::scenario::case::Case;
 use crate::scenario::turn::Aimed;
+
+/// What is left of the short lease if a lock counts in whole seconds.
+const SHORTEST_LEASE: Duration = Duration::from_secs(1);
 
 /// All clients have the short lease, because a lock may judge the age of an entry by its own lease. Each tries twice,
 /// because a first attempt may only remove the expired entry.
@@ -38,11 +42,12 @@ async fn race(case: &Case<'_>) -> Result<(), Failure> {
     let (b, c) = started?;
 
     let late = Aimed::at(case, &b, Request::any(), When::hold_request).await;
-    let within_both_leases = Moment::now().saturating_add(SHORT_LEASE * 3 / 4);
+    let lease_of_b = Moment::now().saturating_add(SHORTEST_LEASE);
     let mut of_b = b.trying(case.short())?;
     if !late.hits(case, || of_b.is_answered()).await {
         return Err(NotPlayable::NO_REQUEST.into());
     }
+    let lease_of_c = Moment::now().saturating_add(SHORTEST_LEASE);
     // C gets no answer while B's transaction blocks it.
     let Some(held) = within(SHORT_LEASE, try_twice(case, &c)).await.transpose()?.flatten() else {
         if case.turn == 1 {
@@ -52,14 +57,16 @@ async fn race(case: &Case<'_>) -> Result<(), Failure> {
         }
         return c.kill();
     };
+    let is_within_lease_of_b = !lease_of_b.remaining().is_zero();
     late.release();
     let other = match of_b.outcome().await? {
         Ok(other) => Some(other),
+        Err(_refusal) if lease_of_c.remaining().is_zero() => None,
         Err(_refusal) => b.try_acquire(case.short()).await?,
     };
     let Some(other) = other else { return Ok(()) };
-    if within_both_leases.remaining().is_zero() {
-        return Err("this machine is too slow: one lease may have ended before the other began".into());
+    if !is_within_lease_of_b || lease_of_c.remaining().is_zero() {
+        return Err("one lease may have ended before the other began, because `try` or this machine is slow".into());
     }
     let counter = case.table(false);
     let read = c.read(&counter).await?;
