@@ -15,7 +15,7 @@ use lock_lab::matrix::{self, Cell};
 use lock_lab::progress::Progress;
 use lock_lab::scenario::Scenario;
 use lock_lab::strategy::Strategy;
-use lock_lab::verdict::Verdict;
+use lock_lab::verdict::{self, Verdict};
 use lock_workloads::peer::Peer;
 use lock_workloads::round;
 use lock_workloads::stores::Stores;
@@ -78,6 +78,10 @@ pub(crate) async fn run(plan: &Plan, program: &Path, progress: &mut Progress) ->
     let allowed = plan.strict.as_deref().unwrap_or_default();
     let own = plan.strategies.iter().filter_map(Strategy::driver).filter(|driver| driver.version.is_none());
     comparison.verdicts = own.map(|driver| Verdict::new(driver, &plan.scenarios, &cells, allowed)).collect();
+    for strategy in &mut comparison.strategies {
+        let plays = cells.iter().filter(|cell| cell.strategy.name() == strategy.name);
+        strategy.warnings.extend(plays.filter_map(verdict::warning).map(str::to_owned));
+    }
     comparison.faults = cells.into_iter().map(FaultResult::from).collect();
     comparison.left_out.extend(left_out(&comparison.faults));
     comparison.interrupted = interrupted;

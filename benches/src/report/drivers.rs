@@ -8,7 +8,7 @@ use super::findings::Findings;
 use super::number::list;
 use crate::comparison::data::{Comparison, Effect, StrategyInfo};
 
-/// What was wrong with them before any fault.
+/// What a reader of their cells must know.
 pub(super) fn warnings(run: &Comparison) -> impl Iterator<Item = String> {
     let all = run.strategies.iter();
     all.flat_map(|one| one.warnings.iter().map(|warning| format!("Warning about {}: {warning}", one.name)))

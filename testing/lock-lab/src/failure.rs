@@ -46,6 +46,7 @@ impl NotPlayable {
     pub(crate) const UNKNOWN_LOCK: Self = Self("this fault is played only with our own strategies");
     pub(crate) const NO_TOKEN: Self = Self("the driver gives no fencing token");
     pub(crate) const NO_HELD: Self = Self("the driver does not answer `held`");
+    pub(crate) const GIVES_UP: Self = Self("the lock gives up after an error, and the driver does not answer `held`");
     pub(crate) const NO_RENEWAL: Self = Self("the lock sends no renewal");
     pub(crate) const NO_CLOCK: Self =
         Self("the clock cannot be set for a Go program or a static program, or if TMPDIR has `noexec`");

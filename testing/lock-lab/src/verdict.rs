@@ -150,6 +150,16 @@ impl Verdict {
 const OPTIONAL: [NotPlayable; 4] =
     [NotPlayable::NO_TOKEN, NotPlayable::NO_HELD, NotPlayable::NO_RENEWAL, NotPlayable::NO_LEASE];
 
+/// What the author of a driver must know about this play, although it could not be judged.
+#[must_use]
+pub fn warning(cell: &Cell) -> Option<&'static str> {
+    const GIVES_UP: &str = "After one failed renewal it sends no further one, and another client gets the lock (S30). \
+                            That gives two holders, unless the work has stopped. Stop it before the lease ends, and \
+                            answer `held` so that this is tested.";
+
+    (cell.outcome.observed == Observed::LeftOut(NotPlayable::GIVES_UP)).then_some(GIVES_UP)
+}
+
 /// The name of a fault in a verdict, if that of the catalogue speaks of things that most locks do not have.
 #[must_use]
 pub fn own_name(id: &str) -> Option<&'static str> {
@@ -206,7 +216,9 @@ fn limit(id: &str, driver: &Driver) -> Explanation {
 fn not_played(reason: NotPlayable) -> Explanation {
     let remedy = match reason {
         NotPlayable::NO_TOKEN => "Answer `token NAME` with the fencing token, if your lock has one.",
-        NotPlayable::NO_HELD => "Answer `held NAME` with `ok` or `lost`, if your lock can tell.",
+        NotPlayable::NO_HELD | NotPlayable::GIVES_UP => {
+            "Answer `held NAME` with `ok` or `lost`, if your lock can tell."
+        }
         NotPlayable::NO_RENEWAL => "If your program renews its locks, let the driver do so, too.",
         NotPlayable::NO_CLOCK => "Check in your code that no decision depends on the client's wall clock.",
         NotPlayable::NO_GRANT | NotPlayable::NO_EXPIRY => {

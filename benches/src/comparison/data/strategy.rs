@@ -27,7 +27,7 @@ pub(crate) struct StrategyInfo {
     /// The version of a library that `--peers` has added.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) version: Option<String>,
-    /// What was wrong with a driver before any fault, a sentence each.
+    /// What a reader of a driver's cells must know, a warning each.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) warnings: Vec<String>,
 }

@@ -68,7 +68,7 @@ renew() {
             renews-upwards) call EVAL "$UPWARDS" 1 "$key" "$lease" ;;
             renews-when-refused | renews-on*) renew_own ;;
             # Like many libraries, it repeats a request once if the connection breaks.
-            renews-until-an-error) [ -z "$(renew_own || renew_own)" ] || return ;;
+            renews-until-an-error*) [ -z "$(renew_own || renew_own)" ] || return 0 ;;
             renews-in-seconds) call EXPIRE "$key" "$lease" ;;
             renews-by-set | renews-for-ever | renews-too-late) call SET "$key" "$owner" PX "$lease" ;;
         esac
@@ -77,6 +77,13 @@ renew() {
 renew_own() { call EVAL "$IF_OWN" 1 "$key" "$owner" "$lease"; }
 IF_OWN="if redis.call('GET', KEYS[1]) == ARGV[1] then redis.call('PEXPIRE', KEYS[1], ARGV[2]) end"
 UPWARDS="redis.call('PEXPIRE', KEYS[1], math.max(ARGV[1], redis.call('PTTL', KEYS[1])))"
+
+stop_renewals() {
+    kill "$renewals"
+    # As if one thread renewed all locks.
+    if [ "$flaw" = renews-until-an-error-for-good ] && wait "$renewals"; then flaw=; fi
+    renewals=
+}
 
 granted() {
     case $flaw in *renews*) renew >&2 & renewals=$! ;; esac
@@ -89,7 +96,7 @@ echo ready
 while read -r command name; do
     key=$(echo "$name" | cksum)
     if [ "$flaw" = renews-for-ever ]; then renewals=; fi
-    if [ "$command" = release ] && [ -n "$renewals" ]; then kill "$renewals" && renewals=; fi
+    if [ "$command" = release ] && [ -n "$renewals" ]; then stop_renewals; fi
     case $flaw,$command,$name in
         dies,* | dies-in-a-fault,*,S07*) printf '<b>\033[2Jgone\n' >&2 && exit 3 ;;
         chats,*) echo "locking $name" ;;
@@ -99,7 +106,7 @@ while read -r command name; do
         keeps-a-margin,release,*) if [ "$lease" -gt 3000 ]; then call DEL "$key" >&2; fi && echo ok ;;
         careless,token,*) echo 1 ;;
         forgets-its-loss,held,S59*) echo "${second_answer:-lost}" && second_answer=ok ;;
-        careless,held,* | forgets-its-loss,held,* | renews-on-and-says-held,held,*) echo ok ;;
+        careless,held,* | forgets-its-loss,held,* | *-and-says-held,held,*) echo ok ;;
         careless,acquire,*) until take; do sleep $((lease / 1000)); done && granted ;;
         *,try,*) if take; then granted; else echo busy; fi ;;
         *,acquire,*) until take; do sleep 0.1; done && granted ;;

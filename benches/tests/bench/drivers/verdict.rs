@@ -127,7 +127,19 @@ fn only_one_of_two_clients_may_take_over_an_expired_entry() {
 
 #[test]
 fn a_holder_must_renew_again_after_an_error() {
-    must_fix("S30", script("mine", "renews-until-an-error"), &[("S30", "A sent no further one")]);
+    must_fix("S30", script("mine", "renews-until-an-error-for-good"), &[("S30", "not even for its next lock")]);
+}
+
+#[test]
+fn a_holder_that_gives_up_after_an_error_must_know_it() {
+    must_fix("S30", script("mine", "renews-until-an-error-and-says-held"), &[("S30", "`held` with `ok`")]);
+}
+
+#[test]
+fn a_lock_that_may_stop_its_work_after_an_error_gets_a_warning_and_passes() {
+    let run = Run::of("faults S30 --stores redis --strict", &[script("mine", "renews-until-an-error")]);
+    assert_eq!(row(&run.json(), "mine", "observed"), ["not_played"]);
+    assert!(run.stdout.contains("Warning about mine: After one failed renewal"), "{}", run.stdout);
 }
 
 #[test]

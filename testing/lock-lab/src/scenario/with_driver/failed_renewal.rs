@@ -6,7 +6,9 @@ use lock_testkit::fault::Request;
 
 use super::Variant;
 use super::loss::learns_of_loss;
-use crate::driver::{AFTERMATH, SHORT_LEASE, let_run, longest_stall_in, requests_from, within};
+use crate::contender::Contender;
+use crate::contender::handles::RemoteHold;
+use crate::driver::{AFTERMATH, ROUNDING, SHORT_LEASE, let_run, longest_stall_in, requests_from, within};
 use crate::failure::{Failure, NotPlayable};
 use crate::scenario::case::Case;
 use crate::scenario::requests::count;
@@ -16,11 +18,12 @@ use crate::strategy::kind::Kind;
 pub(super) const LOST: Variant = Variant {
     id: "S30",
     steps: &[
-        "A acquires the lock with a short lease, and reads a guarded counter.",
+        "A acquires the lock with a short lease.",
         "One renewal is lost with its connection. New connections work.",
         "A client library may repeat it at once, so a Redis also refuses writes for a moment.",
-        "Two leases later, B tries to acquire the lock. If it gets the lock, it adds one to the counter.",
-        "A is then asked `held`. Unless it reports its loss or has ended, it writes the value that it read plus one.",
+        "Two leases later, B tries to acquire the lock. If it gets the lock, A must have ended, or report its loss.",
+        "If A does not answer `held`, both release the lock. A acquires it again, and B tries after that lease.",
+        "If both have the lock, A reads a guarded counter, B adds one, and A writes the value that it read plus one.",
     ],
     play: |case| lost(case).boxed(),
 };
@@ -36,9 +39,7 @@ async fn lost(case: &Case<'_>) -> Result<(), Failure> {
     case.needs_leases()?;
     let b = case.contender("b").await?;
     let a = case.with_short_session("a").await?;
-    let counter = case.table(false);
     let held = a.acquire(case.short()).await?;
-    let read = a.read(&counter).await?;
     let_run(AFTERMATH).await;
 
     // A library may send each request of the failed renewal twice. Anything more is the lock's own doing.
@@ -55,18 +56,41 @@ async fn lost(case: &Case<'_>) -> Result<(), Failure> {
     let sent_until_failure = failing.await?.min(with_one_renewal);
     drop(cuts);
 
-    let longest_stall = longest_stall_in(SHORT_LEASE * 2).await;
+    let_run(SHORT_LEASE * 2).await;
     let Some(other) = b.try_acquire(case.long()).await? else { return Ok(()) };
     if a.has_ended()? || (driver.found.has_held && learns_of_loss(&a, &held).await?) {
         return Ok(());
     }
-    if !driver.found.has_held && count(a.proxies(), &renewal) > sent_until_failure {
+    if driver.found.has_held {
+        return both_work(case, (&a, &held), (&b, &other)).await;
+    }
+    if count(a.proxies(), &renewal) > sent_until_failure {
         // It has not given up in silence, and it may have told its program.
         return Err(NotPlayable::NO_HELD.into());
     }
-    if !driver.found.has_held && longest_stall > SHORT_LEASE / 4 {
+    held.release().await?;
+    other.release().await?;
+    renews_next_lock(case, &a, &b).await
+}
+
+/// A lock may give up after an error and stop its work, which only `held` would show. But if the error has ended its
+/// renewals for good, it also loses a lock that meets no fault.
+async fn renews_next_lock(case: &Case<'_>, a: &Contender, b: &Contender) -> Result<(), Failure> {
+    // After its error, it may refuse all further work.
+    let Ok(Some(held)) = a.try_acquire(case.short()).await else { return Err(NotPlayable::GIVES_UP.into()) };
+    let longest_stall = longest_stall_in(SHORT_LEASE + ROUNDING).await;
+    let other = b.try_acquire(case.long()).await?.ok_or(NotPlayable::GIVES_UP)?;
+    if longest_stall > SHORT_LEASE / 4 {
         return Err("A's lease ended, and this machine may have been too slow to renew it".into());
     }
-    b.increment(&counter, &other).await?;
-    a.write(&counter, read + 1, &held).await.map(drop)
+    both_work(case, (a, &held), (b, &other)).await
+}
+
+type Holder<'a> = (&'a Contender, &'a RemoteHold);
+
+async fn both_work(case: &Case<'_>, (a, held): Holder<'_>, (b, other): Holder<'_>) -> Result<(), Failure> {
+    let counter = case.table(false);
+    let read = a.read(&counter).await?;
+    b.increment(&counter, other).await?;
+    a.write(&counter, read + 1, held).await.map(drop)
 }
