@@ -153,9 +153,9 @@ const OPTIONAL: [NotPlayable; 4] =
 /// What the author of a driver must know about this play, although it could not be judged.
 #[must_use]
 pub fn warning(cell: &Cell) -> Option<&'static str> {
-    const GIVES_UP: &str = "After one failed renewal it sends no further one, and another client gets the lock (S30). \
-                            That gives two holders, unless the work has stopped. Stop it before the lease ends, and \
-                            answer `held` so that this is tested.";
+    const GIVES_UP: &str = "It stops renewing after an error, and another client gets the lock (S30). That gives two \
+                            holders, unless the work has stopped. Stop it before the lease ends, and answer `held` so \
+                            that this is tested.";
 
     (cell.outcome.observed == Observed::LeftOut(NotPlayable::GIVES_UP)).then_some(GIVES_UP)
 }

@@ -48,6 +48,8 @@ take() {
             [ "$(call SETNX "$key" "$owner")" = 1 ]
             ;;
         reenters) [ "$(call SET "$key" "$owner" NX PX "$lease")" = OK ] || [ "$(call GET "$key")" = "$owner" ] ;;
+        # Its acquire has the name of the lock, but its renewal does not.
+        renews-on-by-id) call EXISTS "$name" >&2 && [ "$(call SET "$key" "$owner" NX PX "$lease")" = OK ] ;;
         never-expires) [ "$(call SETNX "$key" "$owner")" = 1 ] ;;
         *) [ "$(call SET "$key" "$owner" NX PX "$lease")" = OK ] ;;
     esac
@@ -66,15 +68,16 @@ renew() {
         case $flaw in
             checks-then-renews) [ "$(call GET "$key")" = "$owner" ] && call PEXPIRE "$key" "$lease" ;;
             renews-upwards) call EVAL "$UPWARDS" 1 "$key" "$lease" ;;
-            renews-when-refused | renews-on*) renew_own ;;
-            # Like many libraries, it repeats a request once if the connection breaks.
-            renews-until-an-error*) [ -z "$(renew_own || renew_own)" ] || return 0 ;;
+            renews-when-refused | renews-on*) call EVAL "$IF_OWN" 1 "$key" "$owner" "$lease" ;;
+            # One call of a library may connect again, and send several requests before it reports an error.
+            renews-until-an-error*)
+                [ -z "$(yes "EVAL \"$IF_OWN\" 1 '$key' $owner $lease" | head -n 4 | call)" ] || return 0
+                ;;
             renews-in-seconds) call EXPIRE "$key" "$lease" ;;
             renews-by-set | renews-for-ever | renews-too-late) call SET "$key" "$owner" PX "$lease" ;;
         esac
     done
 }
-renew_own() { call EVAL "$IF_OWN" 1 "$key" "$owner" "$lease"; }
 IF_OWN="if redis.call('GET', KEYS[1]) == ARGV[1] then redis.call('PEXPIRE', KEYS[1], ARGV[2]) end"
 UPWARDS="redis.call('PEXPIRE', KEYS[1], math.max(ARGV[1], redis.call('PTTL', KEYS[1])))"
 

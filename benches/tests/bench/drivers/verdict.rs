@@ -127,7 +127,7 @@ fn only_one_of_two_clients_may_take_over_an_expired_entry() {
 
 #[test]
 fn a_holder_must_renew_again_after_an_error() {
-    must_fix("S30", script("mine", "renews-until-an-error-for-good"), &[("S30", "not even for its next lock")]);
+    must_fix("S30", script("mine", "renews-until-an-error-for-good"), &[("S30", "not even renew its next lock")]);
 }
 
 #[test]
@@ -139,7 +139,7 @@ fn a_holder_that_gives_up_after_an_error_must_know_it() {
 fn a_lock_that_may_stop_its_work_after_an_error_gets_a_warning_and_passes() {
     let run = Run::of("faults S30 --stores redis --strict", &[script("mine", "renews-until-an-error")]);
     assert_eq!(row(&run.json(), "mine", "observed"), ["not_played"]);
-    assert!(run.stdout.contains("Warning about mine: After one failed renewal"), "{}", run.stdout);
+    assert!(run.stdout.contains("Warning about mine: It stops renewing after an error"), "{}", run.stdout);
 }
 
 #[test]
@@ -154,7 +154,8 @@ fn a_renewal_must_end_with_the_release() {
 
 #[test]
 fn what_may_be_on_purpose_gets_a_warning_and_passes() {
-    for (flaw, warning) in [("reenters", "gets it again"), ("renews-on", "It goes on renewing a lock")] {
+    let renews = "It goes on renewing a lock";
+    for (flaw, warning) in [("reenters", "gets it again"), ("renews-on", renews), ("renews-on-by-id", renews)] {
         let run = Run::of("faults S11 --stores redis --strict", &[script("mine", flaw)]);
         assert!(run.json()["strategies"][0]["warnings"][0].as_str().unwrap().contains(warning), "{}", run.stdout);
         assert!(run.stdout.starts_with("Warning about mine") && run.stdout.contains(warning), "{}", run.stdout);

@@ -205,8 +205,8 @@ fn failed_renewal(driver: &Driver) -> Explanation {
     let cause = if driver.found.has_held {
         "One renewal failed, and the lease ended. B got the lock, but A still answered `held` with `ok`."
     } else {
-        "One renewal failed, and A sent no further one, not even for its next lock. B got that lock while A was \
-         still working."
+        "After one failed renewal, A did not even renew its next lock, and B got that before A's release. If your \
+         work stops at a deadline, let the driver show that by answering `held`."
     };
     Explanation::new(cause, Remedy::RenewAfterError.for_lock(driver))
 }

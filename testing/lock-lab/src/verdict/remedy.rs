@@ -101,7 +101,7 @@ impl Remedy {
             }
             (Self::TakeAtomically, Connection) => {
                 "Check and take the lock in one atomic step, and check its result. For an advisory lock, give each \
-                 acquire its own connection, and compute the same key in all processes."
+                 acquire its own connection, which only its caller keeps. Compute the same key in all processes."
             }
             (Self::TakeOverAtomically, Redis | Nodes) => {
                 "Take the lock only with `SET key owner NX PX lease`, so that Redis removes an expired entry. Never \
@@ -142,13 +142,16 @@ impl Remedy {
                  not extend the lock."
             }
             (Self::FindOwnEntry | Self::CountOnce, Connection) => {
-                "Give each acquire its own connection, and close it after an error."
+                "Give each acquire its own connection, which only its caller keeps. Close it after an error."
             }
             (Self::FindOwnEntry, _) => {
                 "After an error, connect again and release that owner's entry. A library may repeat a request, so let \
-                 the acquire accept its own entry and restart the lease."
+                 the acquire accept its own entry and restart the lease, in one atomic step."
             }
-            (Self::CountOnce, _) => "If the entry already has that owner, grant the lock without counting again.",
+            (Self::CountOnce, _) => {
+                "If the entry already has that owner, restart the lease in the same atomic step, and grant the lock \
+                 without counting again."
+            }
             (Self::CountTokens, Connection) => {
                 "Draw the token after you have the lock, on the same connection, from a counter that outlives the \
                  lock."
@@ -171,7 +174,7 @@ impl Remedy {
             (Self::ReleaseOnlyOwn, Table) => "Release with one statement whose `WHERE` compares it.",
             (Self::ReleaseOnlyOwn, _) => "Compare it and delete in one atomic step.",
             (Self::EndHold, Connection) => {
-                "Give each acquire its own connection, which no other thread uses. Take the lock on it once, and \
+                "Give each acquire its own connection, which only its caller keeps. Take the lock on it once, and \
                  close it at the release."
             }
             (Self::EndHold, _) => {
@@ -191,20 +194,21 @@ impl Remedy {
                  the work, and do not connect again."
             }
             (Self::Renew, _) => {
-                "After each third of the lease, compare the owner and restart the lease in one atomic step. Stop the \
-                 work if that is refused, or has not succeeded for a whole lease. If a task renews already, do not \
-                 block its event loop on standard input."
+                "After each third of the lease, compare the owner and restart the lease in one atomic step. Let the \
+                 work itself stop if that is refused, or has not succeeded for a whole lease. If a task renews \
+                 already, do not block its event loop on standard input."
             }
             (Self::RenewInTime, _) => {
                 "Renew after each third of the lease until the release, and check the key, the unit and the reply."
             }
             (Self::RenewAfterError, _) => {
                 "Catch the error, connect again, and retry after a tenth of the lease. Let the work itself stop a \
-                 whole lease after you sent the acquire or the last successful renewal."
+                 whole lease after you sent the acquire or the last successful renewal. Keep that deadline in no field \
+                 that other acquires share."
             }
             (Self::HeedRefusal, _) => {
                 "Check the reply of each renewal. If it has extended nothing, count the lock as lost for good, and \
-                 stop the work."
+                 stop the work. Note the loss in no field that other acquires share."
             }
             (Self::NoticeLoss, Connection) => {
                 "Ask on the lock's own connection, with a timeout in the client, and never on a new one. After an \
@@ -212,7 +216,8 @@ impl Remedy {
             }
             (Self::NoticeLoss, _) => {
                 "Keep a deadline, one lease after you sent the acquire or the last successful renewal. Let the work \
-                 check it, because a renewal can hang. After the deadline or a refusal, the lock is lost for good."
+                 check it, because a renewal can hang. After the deadline or a refusal, the lock is lost for good. \
+                 Keep the deadline and the loss in no field that other acquires share."
             }
         }
     }

@@ -42,9 +42,6 @@ async fn lost(case: &Case<'_>) -> Result<(), Failure> {
     let held = a.acquire(case.short()).await?;
     let_run(AFTERMATH).await;
 
-    // A library may send each request of the failed renewal twice. Anything more is the lock's own doing.
-    let commands = driver.found.renewal.as_ref().map_or(0, Vec::len).max(1);
-    let with_one_renewal = count(a.proxies(), &renewal) + 2 * commands * a.proxies().len();
     let cuts: Vec<_> = a.proxies().iter().map(|proxy| proxy.when(renewal.clone()).cut()).collect();
     let failing = while_writes_are_refused(case, async {
         let seen = select_all(cuts.iter().map(|cut| cut.seen().boxed()));
@@ -53,7 +50,7 @@ async fn lost(case: &Case<'_>) -> Result<(), Failure> {
         let_run(AFTERMATH * 2).await;
         Ok(count(a.proxies(), &renewal))
     });
-    let sent_until_failure = failing.await?.min(with_one_renewal);
+    let sent_until_failure = failing.await?;
     drop(cuts);
 
     let_run(SHORT_LEASE * 2).await;
@@ -68,16 +65,19 @@ async fn lost(case: &Case<'_>) -> Result<(), Failure> {
         // It has not given up in silence, and it may have told its program.
         return Err(NotPlayable::NO_HELD.into());
     }
-    held.release().await?;
     other.release().await?;
-    renews_next_lock(case, &a, &b).await
+    renews_next_lock(case, (&a, &held), &b).await
 }
 
 /// A lock may give up after an error and stop its work, which only `held` would show. But if the error has ended its
 /// renewals for good, it also loses a lock that meets no fault.
-async fn renews_next_lock(case: &Case<'_>, a: &Contender, b: &Contender) -> Result<(), Failure> {
-    // After its error, it may refuse all further work.
-    let Ok(Some(held)) = a.try_acquire(case.short()).await else { return Err(NotPlayable::GIVES_UP.into()) };
+async fn renews_next_lock(case: &Case<'_>, (a, lost): Holder<'_>, b: &Contender) -> Result<(), Failure> {
+    let next = async {
+        lost.release().await?;
+        a.try_acquire(case.short()).await
+    };
+    // After its error, it may end or refuse all further work.
+    let Ok(Some(held)) = next.await else { return Err(NotPlayable::GIVES_UP.into()) };
     let longest_stall = longest_stall_in(SHORT_LEASE + ROUNDING).await;
     let other = b.try_acquire(case.long()).await?.ok_or(NotPlayable::GIVES_UP)?;
     if longest_stall > SHORT_LEASE / 4 {
