@@ -74,8 +74,8 @@ impl Found {
                                 no lease, so a holder that hangs keeps its lock.";
         const REENTERS: &str = "A process that holds the lock gets it again. Unless the lock is re-entrant on purpose, \
                                 all threads and tasks of that process can hold it at once. To prevent this, give each \
-                                acquire a new random owner, or its own connection if the lock ends with it. Only its \
-                                caller may keep either.";
+                                acquire a new random owner, or its own connection if the lock ends with it. Return \
+                                that to the caller, and store it in no field that threads share.";
         const RENEWS: &str = "It goes on renewing a lock that another client has taken, so it seems to ignore a \
                               refused renewal. Stop the work at the first refusal, and answer `held` so that this is \
                               tested.";

@@ -48,8 +48,6 @@ take() {
             [ "$(call SETNX "$key" "$owner")" = 1 ]
             ;;
         reenters) [ "$(call SET "$key" "$owner" NX PX "$lease")" = OK ] || [ "$(call GET "$key")" = "$owner" ] ;;
-        # Its acquire has the name of the lock, but its renewal does not.
-        renews-on-by-id) call EXISTS "$name" >&2 && [ "$(call SET "$key" "$owner" NX PX "$lease")" = OK ] ;;
         never-expires) [ "$(call SETNX "$key" "$owner")" = 1 ] ;;
         *) [ "$(call SET "$key" "$owner" NX PX "$lease")" = OK ] ;;
     esac

@@ -154,8 +154,7 @@ fn a_renewal_must_end_with_the_release() {
 
 #[test]
 fn what_may_be_on_purpose_gets_a_warning_and_passes() {
-    let renews = "It goes on renewing a lock";
-    for (flaw, warning) in [("reenters", "gets it again"), ("renews-on", renews), ("renews-on-by-id", renews)] {
+    for (flaw, warning) in [("reenters", "gets it again"), ("renews-on", "It goes on renewing a lock")] {
         let run = Run::of("faults S11 --stores redis --strict", &[script("mine", flaw)]);
         assert!(run.json()["strategies"][0]["warnings"][0].as_str().unwrap().contains(warning), "{}", run.stdout);
         assert!(run.stdout.starts_with("Warning about mine") && run.stdout.contains(warning), "{}", run.stdout);

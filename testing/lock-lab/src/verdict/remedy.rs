@@ -195,20 +195,21 @@ impl Remedy {
             }
             (Self::Renew, _) => {
                 "After each third of the lease, compare the owner and restart the lease in one atomic step. Let the \
-                 work itself stop if that is refused, or has not succeeded for a whole lease. If a task renews \
-                 already, do not block its event loop on standard input."
+                 work itself stop if that is refused, or a whole lease after you sent the acquire or the last \
+                 successful renewal. Give each acquire its own deadline. If a task renews already, do not block its \
+                 event loop on standard input."
             }
             (Self::RenewInTime, _) => {
                 "Renew after each third of the lease until the release, and check the key, the unit and the reply."
             }
             (Self::RenewAfterError, _) => {
                 "Catch the error, connect again, and retry after a tenth of the lease. Let the work itself stop a \
-                 whole lease after you sent the acquire or the last successful renewal. Keep that deadline in no field \
-                 that other acquires share."
+                 whole lease after you sent the acquire or the last successful renewal. Give each acquire its own \
+                 deadline."
             }
             (Self::HeedRefusal, _) => {
                 "Check the reply of each renewal. If it has extended nothing, count the lock as lost for good, and \
-                 stop the work. Note the loss in no field that other acquires share."
+                 stop the work. Give each acquire its own flag for the loss."
             }
             (Self::NoticeLoss, Connection) => {
                 "Ask on the lock's own connection, with a timeout in the client, and never on a new one. After an \
@@ -217,7 +218,7 @@ impl Remedy {
             (Self::NoticeLoss, _) => {
                 "Keep a deadline, one lease after you sent the acquire or the last successful renewal. Let the work \
                  check it, because a renewal can hang. After the deadline or a refusal, the lock is lost for good. \
-                 Keep the deadline and the loss in no field that other acquires share."
+                 Give each acquire its own deadline, and its own flag for the loss."
             }
         }
     }

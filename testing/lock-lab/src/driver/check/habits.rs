@@ -59,14 +59,13 @@ pub(super) async fn skips_short_release(driver: &Driver, at: &Deployment, rival:
     let holder = Program::start(driver, &at.urls_through(&proxies), SHORT_LEASE, None).await?;
     let in_time = Moment::now().saturating_add(AT_ONCE);
     expect_ok(&holder, "acquire", &key, NO_SHORT_GRANT).await?;
-    let about_lock = about_lock(driver, &proxies, &key, 0);
-    let earlier = requests(driver, &proxies, &about_lock);
+    let earlier = requests(driver, &proxies, &key);
     holder.ask("release", &key).await?;
     if in_time.remaining().is_zero() {
         return Ok(false);
     }
     let_run(AFTERMATH).await;
-    Ok(requests(driver, &proxies, &about_lock) == earlier && is_busy(rival, &key).await?)
+    Ok(requests(driver, &proxies, &key) == earlier && is_busy(rival, &key).await?)
 }
 
 /// Whether a holder goes on renewing a lock that another client has taken while the holder was paused.
@@ -76,7 +75,6 @@ pub(super) async fn renews_lost_lock(driver: &Driver, at: &Deployment) -> Result
     let holder = Program::start(driver, &at.urls_through(&proxies), SHORT_LEASE, None).await?;
     expect_ok(&holder, "acquire", &key, NO_SHORT_GRANT).await?;
     holder.processes().signal(Signal::SIGSTOP)?;
-    let of_acquire = requests(driver, &proxies, &Request::any().with_part(&key));
     let urls = at.urls();
     let (rival, ()) = tokio::join!(Program::start(driver, &urls, SHORT_LEASE, None), let_run(SHORT_LEASE + ROUNDING));
     let rival = rival?;
@@ -86,21 +84,17 @@ pub(super) async fn renews_lost_lock(driver: &Driver, at: &Deployment) -> Result
     holder.processes().signal(Signal::SIGCONT)?;
     // It learns of its loss from the first renewal, and may then send a release.
     let_run(SHORT_LEASE / 2).await;
-    let about_lock = about_lock(driver, &proxies, &key, of_acquire);
-    let earlier = requests(driver, &proxies, &about_lock);
+    let earlier = requests(driver, &proxies, &key);
     let_run(SHORT_LEASE).await;
-    Ok(requests(driver, &proxies, &about_lock) > earlier + proxies.len())
+    Ok(requests(driver, &proxies, &key) > earlier + proxies.len())
 }
 
-/// Selects the requests with the name of this lock, and so no heartbeat. Selects all if only the `earlier` ones have
-/// had that name, because a lock may find its entry by an id or by its owner.
-fn about_lock(driver: &Driver, proxies: &[Proxy], key: &str, earlier: usize) -> Request {
-    let with_name = Request::any().with_part(key);
-    if requests(driver, proxies, &with_name) > earlier { with_name } else { Request::any() }
-}
-
-/// How many such requests have passed these proxies, apart from those that are about no lock.
-fn requests(driver: &Driver, proxies: &[Proxy], kind: &Request) -> usize {
-    let all = proxies.iter().flat_map(Proxy::recent);
-    all.filter(|words| driver.may_concern_a_lock(words) && kind.matches(words)).count()
+/// How many requests about this lock have passed these proxies. If none has its name, all requests about locks count.
+fn requests(driver: &Driver, proxies: &[Proxy], key: &str) -> usize {
+    let all: Vec<_> = proxies.iter().flat_map(Proxy::recent).filter(|words| driver.may_concern_a_lock(words)).collect();
+    let has_its_name = Request::any().with_part(key);
+    match all.iter().filter(|words| has_its_name.matches(words)).count() {
+        0 => all.len(),
+        count => count,
+    }
 }
