@@ -68,7 +68,7 @@ impl Remedy {
 
     const fn needs_an_owner(self, place: Place) -> bool {
         match self {
-            Self::FindOwnEntry | Self::CountOnce => !matches!(place, Place::Connection),
+            Self::FindOwnEntry | Self::CountOnce | Self::HeedRefusal => !matches!(place, Place::Connection),
             Self::ReleaseOnlyOwn | Self::RenewOnlyOwn => true,
             _ => false,
         }
@@ -101,7 +101,8 @@ impl Remedy {
             }
             (Self::TakeAtomically, Connection) => {
                 "Check and take the lock in one atomic step, and check its result. For an advisory lock, give each \
-                 acquire its own connection, which only its caller keeps. Compute the same key in all processes."
+                 acquire its own connection, which only its caller keeps. Compute the same key in all processes. Keep \
+                 a transaction's lock in an open transaction until the release."
             }
             (Self::TakeOverAtomically, Redis | Nodes) => {
                 "Take the lock only with `SET key owner NX PX lease`, so that Redis removes an expired entry. Never \
@@ -196,8 +197,8 @@ impl Remedy {
             (Self::Renew, _) => {
                 "After each third of the lease, compare the owner and restart the lease in one atomic step. Let the \
                  work itself stop if that is refused, or a whole lease after you sent the acquire or the last \
-                 successful renewal. Give each acquire its own deadline. If a task renews already, do not block its \
-                 event loop on standard input."
+                 successful renewal. Give each acquire its own deadline, in no field that threads share. If a task \
+                 renews already, do not block its event loop on standard input."
             }
             (Self::RenewInTime, _) => {
                 "Renew after each third of the lease until the release, and check the key, the unit and the reply."
@@ -205,11 +206,11 @@ impl Remedy {
             (Self::RenewAfterError, _) => {
                 "Catch the error, connect again, and retry after a tenth of the lease. Let the work itself stop a \
                  whole lease after you sent the acquire or the last successful renewal. Give each acquire its own \
-                 deadline."
+                 deadline, in no field that threads share."
             }
             (Self::HeedRefusal, _) => {
                 "Check the reply of each renewal. If it has extended nothing, count the lock as lost for good, and \
-                 stop the work. Give each acquire its own flag for the loss."
+                 stop the work. Give each acquire its own flag for the loss, in no field that threads share."
             }
             (Self::NoticeLoss, Connection) => {
                 "Ask on the lock's own connection, with a timeout in the client, and never on a new one. After an \
@@ -218,7 +219,7 @@ impl Remedy {
             (Self::NoticeLoss, _) => {
                 "Keep a deadline, one lease after you sent the acquire or the last successful renewal. Let the work \
                  check it, because a renewal can hang. After the deadline or a refusal, the lock is lost for good. \
-                 Give each acquire its own deadline, and its own flag for the loss."
+                 Give each acquire its own deadline and its own flag for the loss, in no field that threads share."
             }
         }
     }
