@@ -130,7 +130,8 @@ impl Problem {
     }
 
     pub(crate) fn of_connection(error: hyper::Error, server: &str) -> Self {
-        let message = format!("the connection to {server} was lost ({})", root_cause(&error));
+        let cause = root_cause(&error);
+        let message = format!("the connection to {server} was lost ({cause}); check the API server and the network");
         Self { source: Some(Arc::new(error)), ..Self::unavailable(message) }
     }
 
