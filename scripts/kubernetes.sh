@@ -42,7 +42,7 @@ test_kubernetes() {
     if has micromamba; then old_versions="$OLD_KUBERNETES${HASP_FULL:+ $OLDEST_KUBERNETES}"; fi
     mapfile -t own < <(cargo metadata --no-deps --format-version 1 | jq --raw-output '.packages[]
         | select(.name != "lock-kubernetes" and any(.targets[]; .kind == ["lib"])) | "--exclude=\(.name)"')
-    programs=$(build_programs_of "${all[@]}" --test=fleet --test=hasp --test=faults --test=sweep)$'\n'
+    programs=$(build_programs_of "${all[@]}" --test=connections --test=fleet --test=hasp --test=faults --test=sweep)$'\n'
     programs+=$(build_programs_of "${all[@]}" "${own[@]}" --lib --test=conformance --test=kubernetes)
     cargo build --quiet "${all[@]}" --example lead_an_operator
 

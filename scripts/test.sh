@@ -46,7 +46,7 @@ test_with_cargo() {
     local crates=(--workspace --exclude=lock-kubernetes "$(features_without_kubernetes)")
     if [[ " $*" =~ \ (-p|--package|--workspace|--manifest-path) ]]; then
         crates=(--all-features)
-        if [[ " $*" =~ lock-(cli|kubernetes|lab)|--workspace ]]; then setup kubernetes; fi
+        if [[ " $*" =~ lock-(any|cli|kubernetes|lab)|--workspace ]]; then setup kubernetes; fi
     elif ! $is_whole; then
         mapfile -t crates < <(packages_of "$stores" && echo --all-features)
     fi
@@ -56,15 +56,23 @@ test_with_cargo() {
 }
 
 test_libraries() {
-    local crates others
+    local crates others store
     others=$(grep -vx kubernetes <<<"$stores" || true)
     if $is_whole; then
         test_part true
     elif [ -n "$others" ]; then
         mapfile -t crates < <(packages_of "$others")
         run_programs "${crates[*]} --all-features" ""
+        for store in $others; do test_connections "$store"; done
     fi
     if [ "$others" != "$stores" ]; then test_kubernetes; fi
+}
+
+# The rules of a connection on the store $1. Their table is in lock-any, whose features choose the stores.
+test_connections() {
+    [ "$1" != memory ] && [ "$1" != local ] || return 0
+    begin_programs 1
+    run_program "lock-any connections" . cargo test --package=lock-any --features="$1" --test=connections "$1::"
 }
 
 test_tools() { SKIPPED=on_kubernetes:: test_part false; }

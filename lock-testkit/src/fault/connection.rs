@@ -35,7 +35,7 @@ const CONNECT_INTERVAL: Duration = Duration::from_millis(10);
 pub(super) struct Shared {
     /// The server for new connections.
     server: Mutex<SocketAddr>,
-    kind: Kind,
+    pub(super) kind: Kind,
     /// False while the proxy is a black hole.
     open: watch::Sender<bool>,
     /// How often the existing connections were silenced.

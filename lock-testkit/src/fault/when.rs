@@ -55,6 +55,17 @@ impl When<'_> {
         self.arm(Action::Cut)
     }
 
+    /// Answers like a server that is up but cannot serve, so that a client should look for another.
+    ///
+    /// # Panics
+    ///
+    /// If the proxy does not parse its protocol.
+    #[doc(hidden)]
+    pub fn fail(self) -> Armed {
+        let refusal = Refusal::lasting(self.shared.kind).expect("the proxy parses its protocol");
+        self.refuse(refusal)
+    }
+
     /// Makes the server refuse the request, or a part of it. The connection stays open.
     pub(crate) fn refuse(self, refusal: Refusal) -> Armed {
         self.arm(Action::Refuse(refusal))

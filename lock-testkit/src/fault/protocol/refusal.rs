@@ -37,6 +37,18 @@ impl Refusal {
         }
     }
 
+    /// The error of a server that may not recover, if the protocol has one.
+    pub(crate) const fn lasting(kind: Kind) -> Option<Self> {
+        match kind {
+            Kind::Opaque | Kind::Turns => None,
+            Kind::Redis => Some(Self::Redis("NOREPLICAS")),
+            Kind::Etcd => Some(Self::Etcd("14", "etcdserver: no leader")),
+            Kind::ZooKeeper => Some(Self::ZooKeeper),
+            Kind::Postgres => Some(Self::Postgres("25006")),
+            Kind::Kubernetes => Some(Self::Kubernetes(500, "etcdserver: no leader")),
+        }
+    }
+
     /// The transient errors of a protocol, each with its name.
     pub(crate) fn transient(kind: Kind) -> &'static [(&'static str, Self)] {
         match kind {
