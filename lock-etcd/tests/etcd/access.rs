@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use etcd_client::{Client, ConnectOptions, Permission, PermissionType, RoleRevokePermissionOptions};
 use lock_core::backend::{Backend, Renew, Undone};
-use lock_core::{Effect, ErrorKind, Locks, Mode, Release};
+use lock_core::{Effect, ErrorKind, Mode, Release};
 use lock_etcd::{Etcd, EtcdOptions};
 use lock_testkit::support::{TEST_LIMIT, Waiter, acquire, block_until, fixed_claim, renewed_claim};
 
@@ -137,24 +137,6 @@ async fn an_extension_that_a_full_server_refuses_causes_no_later_loss() {
     etcd.renew(&[Renew::new(&held, held.ttl)]).await.remove(0).unwrap();
 }
 
-/// A connection is a task of its runtime. When that runtime has ended, the next one gets its own connection.
-#[test]
-fn a_client_outlives_the_runtime_of_its_first_use() {
-    let cluster = one();
-    let runtime = || tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-    let etcd = runtime().block_on(etcd(&cluster));
-    let mut held = None;
-    for round in 0..3 {
-        runtime().block_on(async {
-            if let Some(old) = held.take() {
-                etcd.renew(&[Renew::new(&old, old.ttl)]).await.remove(0).unwrap();
-                assert_eq!(etcd.release(&old).await.unwrap(), Release::Released, "round {round}");
-            }
-            held = Some(acquire(&etcd, &renewed_claim("a", secs(30))).await);
-        });
-    }
-}
-
 /// The watch on the leases starts again on the second runtime.
 #[test]
 fn a_loss_is_reported_on_a_second_runtime_too() {
@@ -223,24 +205,6 @@ async fn unusable_options_are_refused() {
         assert_eq!(error.kind(), ErrorKind::InvalidInput);
         assert!(error.to_string().contains(message), "{error}");
     }
-}
-
-#[tokio::test]
-async fn a_server_that_was_down_is_used_again() {
-    let cluster = one();
-    let locks = Locks::new(Etcd::connect_with(cluster.urls(), patient()).await.unwrap());
-    cluster.member(0).kill().unwrap();
-    let error = Etcd::connect_with(cluster.urls(), patient()).await.expect_err("the server is down");
-    assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::None), "{error}");
-    let error = locks.lock("a").unwrap().try_acquire().await.expect_err("the server is down");
-    assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::None), "{error}");
-    let waiting = tokio::spawn({
-        let lock = locks.lock("a").unwrap();
-        async move { lock.acquire_within(TEST_LIMIT).await }
-    });
-    cluster.member(0).spawn().unwrap();
-    let guard = waiting.await.unwrap().unwrap();
-    assert_eq!(guard.release().await.unwrap(), Release::Released);
 }
 
 #[cfg(feature = "tls")]

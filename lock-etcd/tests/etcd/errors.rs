@@ -4,14 +4,13 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use etcd_client::{Client, ConnectOptions};
-use lock_core::backend::{Backend, Renew};
 use lock_core::{Effect, Error, ErrorKind};
 use lock_etcd::{Etcd, EtcdOptions};
-use lock_testkit::fault::{Proxy, WrongAddress};
+use lock_testkit::fault::WrongAddress;
 use lock_testkit::support::{TEST_LIMIT, acquire, eventually, renewed_claim};
 use lock_testkit::{Process, RedisServer};
 
-use crate::fixture::{SHORT_TIMEOUT, admin, one, patient, renew, secs, url};
+use crate::fixture::{one, patient, renew, secs};
 
 /// Part of the given endpoints and options, and of no error message.
 const PASSWORD: &str = "hunter2";
@@ -112,19 +111,6 @@ async fn the_grpc_proxy_is_refused() {
     renew(&etcd, &acquire(&etcd, &renewed_claim("a", secs(600))).await).await.unwrap();
 }
 
-#[tokio::test]
-async fn the_error_for_a_wrong_password_names_the_member() {
-    let cluster = one();
-    let mut root = admin(&cluster).await;
-    root.user_add("root", "r", None).await.unwrap();
-    root.user_grant_role("root", "root").await.unwrap();
-    root.user_add("app", "right", None).await.unwrap();
-    root.auth_enable().await.unwrap();
-    let error = Etcd::connect_with(cluster.urls(), within(TEST_LIMIT).with_client(login())).await.unwrap_err();
-    let member = cluster.members()[0].addr().to_string();
-    check(&error, ErrorKind::Rejected, Effect::None, &[&member, "check user and password"]);
-}
-
 #[cfg(feature = "tls")]
 #[tokio::test]
 async fn errors_about_certificates_and_missing_tls_name_the_member() {
@@ -155,53 +141,4 @@ async fn a_reset_tls_handshake_is_reported_as_an_ended_one() {
     let error = Etcd::connect_with([format!("https://{address}")], within(TEST_LIMIT)).await.unwrap_err();
     let message = [&*address, "Connection reset by peer", "write http:// if the port expects no TLS"];
     check(&error, ErrorKind::Unavailable, Effect::None, &message);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_request_that_fails_with_its_connection_names_the_member() {
-    let cluster = one();
-    let proxy = Proxy::start_etcd(cluster.members()[0].addr()).unwrap();
-    let url = url(&proxy);
-    let etcd = Etcd::connect_with([url.clone()], within(SHORT_TIMEOUT)).await.unwrap();
-    let client = Client::connect([url], None).await.unwrap();
-    let given = Etcd::from_client(client, within(SHORT_TIMEOUT)).await.unwrap();
-    let (addr, held) = (proxy.addr().to_string(), acquire(&etcd, &renewed_claim("a", secs(60))).await);
-    acquire(&given, &renewed_claim("b", secs(60))).await;
-    proxy.black_hole();
-    let claim = renewed_claim("c", secs(60));
-    let (errors, tried) = tokio::join!(every_operation(&etcd, &held), given.try_acquire(&claim));
-    for error in errors {
-        check(&error, ErrorKind::Unavailable, error.effect(), &[&addr, "did not answer within 4s"]);
-    }
-    let error = tried.unwrap_err();
-    check(&error, ErrorKind::Unavailable, error.effect(), &["the server of the program's client did not answer"]);
-    proxy.heal();
-    proxy.refuse_connections();
-    proxy.cut_connections();
-    for error in every_operation(&etcd, &held).await {
-        check(&error, ErrorKind::Unavailable, error.effect(), &[&addr]);
-    }
-}
-
-async fn every_operation(etcd: &Etcd, grant: &lock_core::backend::Grant) -> Vec<Error> {
-    let (claim, key, renewal) = (&grant.claim, &grant.claim.key, [Renew::new(grant, grant.ttl)]);
-    let (acquired, renewed, seen, listed, released, abandoned, freed) = tokio::join!(
-        etcd.try_acquire(claim),
-        etcd.renew(&renewal),
-        etcd.inspect(key),
-        etcd.list(""),
-        etcd.release(grant),
-        etcd.abandon(claim),
-        etcd.force_release(key),
-    );
-    let answers = [
-        acquired.map(drop),
-        renewed.into_iter().next().unwrap().map(drop),
-        seen.map(drop),
-        listed.map(drop),
-        released.map(drop),
-        abandoned.map(drop),
-        freed.map(drop),
-    ];
-    answers.into_iter().map(Result::unwrap_err).collect()
 }

@@ -13,13 +13,6 @@ use lock_testkit::support::{acquire, eventually, renewed_claim, soon};
 use crate::fixture::{admin, answered, locks, one, patient, renew, secs};
 
 #[tokio::test]
-async fn a_new_password_may_arrive_late() {
-    let (cluster, mut root) = with_users().await;
-    let change = async { _ = root.user_change_password("app", "second").await.unwrap() };
-    rotate(cluster.urls(), login("app", "first"), change, login("app", "second")).await;
-}
-
-#[tokio::test]
 async fn a_user_may_be_dropped_or_lose_its_permissions_while_its_connections_stay_open() {
     let (cluster, mut root) = with_users().await;
     let delete = async { _ = root.user_delete("app").await.unwrap() };

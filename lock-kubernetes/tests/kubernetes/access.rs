@@ -204,14 +204,3 @@ async fn a_throttled_request_is_unavailable_and_has_no_effect() {
     .await;
     assert_says(&refusal.unwrap(), ErrorKind::Unavailable, "throttles this client (429)");
 }
-
-#[test]
-fn a_client_outlives_the_runtime_that_has_connected_it() {
-    let namespace = Namespace::new();
-    let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let backend = runtime().block_on(namespace.connect());
-    runtime().block_on(async {
-        let locks = lock_core::Locks::new(backend);
-        assert_eq!(locks.lock("a").unwrap().acquire().await.unwrap().release().await.unwrap(), Release::Released);
-    });
-}

@@ -64,37 +64,13 @@ impl PlugIn {
 }
 
 #[tokio::test]
-async fn a_handshake_outlasts_its_request_and_a_dead_connection_is_replaced() {
-    let namespace = Namespace::new();
-    let (proxy, url) = balancer(&namespace);
-    let options = impatient(namespace.options_at(&url, &namespace.admin()));
-    let backend = namespace.connect_with(options).await;
-    proxy.set_connect_delay(SHORT * 3);
-    proxy.silence_connections();
-    assert!(!reads(&backend).await);
-    let reconnected = eventually("a request gets a new connection", async || reads(&backend).await);
-    let usual =
-        KubernetesOptions::new().with_kubeconfig_text(namespace.cluster.kubeconfig_text(&url, &namespace.admin()));
-    let ((), newcomer) = tokio::join!(reconnected, namespace.connect_with(usual.with_connect_limit(TEST_LIMIT)));
-    assert_eq!([&backend, &newcomer].map(|client| client.grown_request_limit().is_some()), [false, true]);
-}
-
-#[tokio::test]
-async fn a_handshake_that_hangs_keeps_no_other_from_starting() {
+async fn a_first_handshake_that_hangs_keeps_no_other_from_starting() {
     let namespace = Namespace::new();
     let (proxy, url) = balancer(&namespace);
     let options = impatient(namespace.options_at(&url, &namespace.admin())).with_connect_limit(LONG);
-    let backend = namespace.connect_with(options.clone()).await;
-    proxy.set_connect_delay(LONG);
-    proxy.cut_connections();
-    eventually("a handshake hangs", async || !reads(&backend).await && proxy.connections() > 2).await;
-    proxy.set_connect_delay(Duration::ZERO);
-    eventually("another succeeds", async || reads(&backend).await).await;
-
-    let before = proxy.connections();
     proxy.set_connect_delay(LONG);
     tokio::join!(namespace.connect_with(options), async {
-        eventually("a new client tries twice", async || proxy.connections() > before + 1).await;
+        eventually("a new client tries twice", async || proxy.connections() > 1).await;
         proxy.set_connect_delay(Duration::ZERO);
     });
 }

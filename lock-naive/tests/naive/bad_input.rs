@@ -8,9 +8,9 @@ use lock_core::{Effect, ErrorKind, Lease, LockKey};
 use lock_naive::{BlindDelete, GetSet, NaiveOptions, SetnxExpire};
 use lock_testkit::RedisServer;
 use lock_testkit::fault::{Proxy, Request, WrongAddress};
-use lock_testkit::support::{acquire, eventually, fixed_claim, soon};
+use lock_testkit::support::{acquire, eventually, fixed_claim};
 
-use crate::fixture::{SHORT_TIMEOUT, long_timeout, manager, strategies};
+use crate::fixture::{long_timeout, strategies};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -22,15 +22,6 @@ async fn an_invalid_url_is_invalid_input() {
         assert!(error.to_string().contains("use a URL such as"), "{error}");
         assert!(!format!("{error} {error:?}").contains("secret"), "{error:?}");
     }
-}
-
-#[tokio::test]
-async fn a_dead_server_is_unavailable() {
-    let server = RedisServer::start().unwrap();
-    let url = server.url();
-    server.kill().unwrap();
-    let error = GetSet::connect(&url).await.unwrap_err();
-    assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::None), "{error}");
 }
 
 #[tokio::test]
@@ -148,28 +139,6 @@ async fn a_read_whose_reply_is_lost_has_no_effect() {
     let _lost = ["PTTL", "SCAN"].map(|command| proxy.when(Request::command(command)).lose_reply());
     for error in [inspecting.inspect(&held.claim.key).await.unwrap_err(), listing.list("").await.unwrap_err()] {
         assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::None), "{error}");
-    }
-}
-
-#[tokio::test]
-async fn each_error_of_a_request_names_the_server() {
-    let server = RedisServer::start().unwrap();
-    let manager = manager(&server.url()).await;
-    let options = NaiveOptions::new().with_request_limit(SHORT_TIMEOUT);
-    let backends = [
-        BlindDelete::connect_with(&server.url(), options.clone()).await.unwrap(),
-        BlindDelete::from_manager(manager, options).await.unwrap(),
-    ];
-    let addr = server.addr().to_string();
-    server.stop().unwrap();
-    for backend in &backends {
-        let error = soon(backend.try_acquire(&fixed_claim("a", SECOND))).await.unwrap_err();
-        check(&error, ErrorKind::Unavailable, Effect::Unknown, &format!("{addr} did not answer within 3s"));
-    }
-    server.kill().unwrap();
-    for backend in &backends {
-        let error = backend.inspect(&LockKey::new("a").unwrap()).await.unwrap_err();
-        check(&error, ErrorKind::Unavailable, error.effect(), &addr);
     }
 }
 

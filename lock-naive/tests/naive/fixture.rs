@@ -1,15 +1,11 @@
 //! Clients for the tests.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use lock_core::backend::Backend;
 use lock_naive::{BlindDelete, GetSet, NaiveOptions, SetnxExpire};
 use lock_testkit::support::TEST_LIMIT;
 use redis::aio::{ConnectionManager, ConnectionManagerConfig};
-
-/// The timeout for a test in which some requests must time out, and others must succeed on a machine that stalls.
-pub(crate) const SHORT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// One client of each strategy.
 pub(crate) async fn strategies(url: &str) -> Vec<Arc<dyn Backend>> {

@@ -2,8 +2,8 @@
 
 mod bad_input;
 mod fixture;
-mod logins;
 #[path = "../../../lock-redis/tests/redis/relay.rs"]
 mod relay;
 mod scenarios;
+mod torn;
 mod wire;

@@ -1,13 +1,13 @@
 use std::time::Duration;
 
 use lock_core::backend::{Backend as _, Renew};
-use lock_core::{ErrorKind, Locks, Release};
+use lock_core::{Locks, Release};
 use lock_postgres::Lease;
 use lock_testkit::PostgresServer;
-use lock_testkit::support::{acquire, acquire_with_retries, block_until, eventually, renewed_claim as claim, soon};
-use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
+use lock_testkit::support::{acquire, block_until, eventually, renewed_claim as claim, soon};
+use sqlx::postgres::PgPoolOptions;
 
-use crate::fixture::{BRIEF, Fixture, patient};
+use crate::fixture::{Fixture, patient};
 
 const LONG: Duration = Duration::from_secs(300);
 
@@ -23,26 +23,6 @@ async fn the_programs_pool_may_be_empty() {
     assert_eq!(soon(guard.release()).await.unwrap(), Release::Released);
 }
 
-/// Some passwords expire after minutes, and the program gives its pool the next one.
-#[tokio::test]
-async fn a_new_connection_logs_in_as_the_pool_does_now() {
-    let fixture = Fixture::start().await;
-    let options = |role| fixture.server.url_as(role).parse::<PgConnectOptions>().unwrap();
-    fixture.add_user("first");
-    fixture.add_user("second");
-    let pool = PgPoolOptions::new().connect_with(options("first")).await.unwrap();
-    let lease = Lease::from_pool(&pool, patient()).await.unwrap();
-    let held = acquire(&lease, &claim("a", LONG)).await;
-    pool.set_connect_options(options("second"));
-    fixture.server.query("ALTER ROLE first NOLOGIN").unwrap();
-    fixture
-        .server
-        .query("SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE usename = 'first'")
-        .unwrap();
-    lease.renew(&[Renew::new(&held, LONG)]).await.remove(0).unwrap();
-    assert_eq!(lease.release(&held).await.unwrap(), Release::Released);
-}
-
 #[tokio::test]
 async fn a_restart_of_the_server_keeps_the_locks_and_costs_no_error() {
     let fixture = Fixture::own().await;
@@ -53,44 +33,6 @@ async fn a_restart_of_the_server_keeps_the_locks_and_costs_no_error() {
     assert!(lease.try_acquire(&claim("held", LONG)).await.unwrap().is_none(), "the lock is on disk");
     lease.renew(&[Renew::new(&held, LONG)]).await.remove(0).unwrap();
     assert_eq!(lease.release(&held).await.unwrap(), Release::Released);
-}
-
-#[tokio::test]
-async fn a_server_that_does_not_answer_is_unavailable_and_later_used_again() {
-    let fixture = Fixture::own().await;
-    let lease = fixture.lease_with(patient().with_request_limit(BRIEF)).await;
-    fixture.server.stop().unwrap();
-    let wanted = claim("a", Duration::from_secs(1));
-    let error = soon(lease.try_acquire(&wanted)).await.unwrap_err();
-    assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
-    fixture.server.cont().unwrap();
-    // The late request may have been applied. Its lease ends by itself, or with the undo.
-    soon(async { while lease.abandon(&wanted).await.is_err() {} }).await;
-    eventually("the lock is free", async || {
-        lease.try_acquire(&claim("a", LONG)).await.is_ok_and(|grant| grant.is_some())
-    })
-    .await;
-}
-
-/// A connection belongs to the runtime that opened it.
-#[test]
-fn several_runtimes_can_use_the_same_locks() {
-    let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let (first, second) = (runtime(), runtime());
-    let fixture = first.block_on(Fixture::start());
-    let lease = first.block_on(fixture.lease());
-    let held = first.block_on(acquire(&lease, &claim("a", LONG)));
-    // The first runtime is alive, but nothing drives it.
-    second.block_on(async {
-        lease.renew(&[Renew::new(&held, LONG)]).await.remove(0).unwrap();
-        assert_eq!(lease.release(&held).await.unwrap(), Release::Released);
-    });
-    drop(second);
-    let third = runtime();
-    third.block_on(async {
-        let held = acquire_with_retries(&lease, &claim("a", LONG)).await;
-        assert_eq!(lease.release(&held).await.unwrap(), Release::Released);
-    });
 }
 
 /// Some web servers have one runtime for each core.

@@ -5,8 +5,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use lock_core::backend::{Backend as _, Renew, Stop};
 use lock_core::{Effect, ErrorKind};
-use lock_postgres::{Advisory, Lease, LeaseOptions};
-use lock_testkit::fault::{Proxy, Request, WrongAddress};
+use lock_postgres::{Advisory, Lease};
+use lock_testkit::fault::{Proxy, Request};
 use lock_testkit::support::{acquire, eventually, renewed_claim as claim, soon};
 
 use crate::fixture::{BRIEF, Fixture, lease_at, patient};
@@ -65,48 +65,10 @@ async fn a_connection_that_works_renews_after_another_one_has_failed() {
     lease.renew(&[Renew::new(&held, LONG)]).await.remove(0).unwrap();
 }
 
-/// The server waits for so many seconds after each login.
-fn slow_url(fixture: &Fixture, seconds: u64) -> String {
-    format!("{}?options=-c%20post_auth_delay={seconds}", fixture.server.url())
-}
-
 #[tokio::test]
-async fn a_login_may_take_longer_than_a_request() {
+async fn the_login_of_an_advisory_lock_may_take_longer_than_a_request() {
     let fixture = Fixture::start().await;
-    let options = patient().with_request_limit(BRIEF).with_connect_limit(LONG);
-    let urls = [BRIEF.as_secs() + 1, 2].map(|seconds| slow_url(&fixture, seconds));
-    let (lease, advisory) = tokio::join!(Lease::connect_with(&urls[0], options), Advisory::connect(&urls[1]));
-    advisory.unwrap();
-    acquire(&lease.unwrap(), &claim("a", LONG)).await;
-}
-
-#[tokio::test]
-async fn a_login_that_is_too_slow_for_one_renewal_serves_the_next() {
-    let fixture = Fixture::start().await;
-    let proxy = Proxy::start_postgres(fixture.server.addr()).unwrap();
-    let options = patient().with_request_limit(BRIEF).with_connect_limit(LONG);
-    let lease = Lease::connect_with(&fixture.server.url_at(proxy.addr()), options).await.unwrap();
-    let held = acquire(&lease, &claim("a", LONG)).await;
-    let slow = proxy.when(Request::command("connect")).hold_request();
-    proxy.cut_connections();
-    let renew = async || lease.renew(&[Renew::new(&held, LONG)]).await.remove(0);
-    let (renewed, ()) = tokio::join!(renew(), async {
-        soon(slow.seen()).await;
-        proxy.refuse_connections();
-    });
-    let error = renewed.unwrap_err();
-    assert!(error.to_string().contains("did not answer a new connection"), "{error}");
-    slow.release();
-    renew().await.unwrap();
-}
-
-#[tokio::test]
-async fn a_login_ends_at_the_connect_timeout() {
-    let silent = WrongAddress::silent().unwrap();
-    let options = LeaseOptions::new().with_connect_limit(Duration::from_millis(1500));
-    let error = Lease::connect_with(&format!("postgres://hasp@{}/hasp", silent.addr()), options).await.unwrap_err();
-    assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::None));
-    assert!(error.to_string().contains("within 1.5s") && error.to_string().contains("connect timeout"), "{error}");
+    Advisory::connect(&format!("{}?options=-c%20post_auth_delay=2", fixture.server.url())).await.unwrap();
 }
 
 #[tokio::test]

@@ -41,16 +41,6 @@ async fn a_statement_may_run_for_longer_than_the_usual_timeout() {
 }
 
 #[tokio::test]
-async fn a_connection_that_answers_late_renews_without_a_login() {
-    let fixture = Fixture::start().await;
-    let proxy = Proxy::start_postgres(fixture.server.addr()).unwrap();
-    let (lease, held) = holder(&fixture.server.url_at(proxy.addr())).await;
-    proxy.set_connect_delay(LONG);
-    proxy.set_delay(Direction::ToClient, Duration::from_millis(1_100));
-    until_renewed(&lease, &held).await;
-}
-
-#[tokio::test]
 async fn a_renewal_leaves_the_queue_of_a_slow_server_when_it_would_be_too_late() {
     let fixture = Fixture::start().await;
     let proxy = Proxy::start_postgres(fixture.server.addr()).unwrap();

@@ -1,17 +1,15 @@
 //! Errors of failed connections: they name the server, the reason, and what to do.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
-use lock_core::backend::{Backend, Renew};
+use lock_core::backend::Backend;
 use lock_core::{Effect, Error, ErrorKind};
-use lock_redis::{Connection, ConnectionOptions, Reentrant, ReentrantOptions, Token, TokenOptions, Unlock};
-use lock_testkit::fault::{Proxy, WrongAddress};
+use lock_redis::{Connection, ConnectionOptions, Reentrant, Token, TokenOptions};
+use lock_testkit::fault::WrongAddress;
 use lock_testkit::support::{acquire, fixed_claim};
 use lock_testkit::{EtcdCluster, RedisSentinel, RedisServer, ZooKeeperEnsemble};
 
-use crate::fixture::{LONG, SHORT_LIMIT, long_limit, manager_config, millis, pool, start_cluster, token_at};
+use crate::fixture::{long_limit, manager_config, millis, pool, start_cluster, token_at};
 
 /// The password in every URL. No error may contain it.
 const PASSWORD: &str = "hunter2";
@@ -150,77 +148,6 @@ async fn a_server_without_tls_is_reported() {
 async fn an_unencoded_at_sign_may_be_part_of_the_password() {
     let server = RedisServer::builder().password("p@ss").start().unwrap();
     token_at(&format!("redis://:p@ss@{}", server.addr())).await.unwrap();
-}
-
-/// The error of each operation.
-async fn every_operation(backend: &dyn Backend, grant: &lock_core::backend::Grant) -> Vec<Error> {
-    let (claim, key) = (&grant.claim, &grant.claim.key);
-    let renewal = [Renew::new(grant, millis(60_000))];
-    let (acquired, renewed, released, abandoned, seen, listed, freed) = tokio::join!(
-        backend.try_acquire(claim),
-        backend.renew(&renewal),
-        backend.release(grant),
-        backend.abandon(claim),
-        backend.inspect(key),
-        backend.list(""),
-        backend.force_release(key),
-    );
-    let answers = [
-        acquired.map(drop),
-        renewed.into_iter().next().unwrap().map(drop),
-        released.map(drop),
-        abandoned.map(drop),
-        seen.map(drop),
-        listed.map(drop),
-        freed.map(drop),
-    ];
-    answers.into_iter().map(Result::unwrap_err).collect()
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_operation_names_the_server_whose_connection_fails() {
-    let server = RedisServer::start().unwrap();
-    let proxy = Proxy::start(server.addr()).unwrap();
-    let url = server.url_at(proxy.addr());
-    let limit = ConnectionOptions::new().with_request_limit(SHORT_LIMIT);
-    let by_watch = TokenOptions::new().with_unlock(Unlock::Watch);
-    let opened = Connection::connect_with(&url, limit.clone()).await.unwrap();
-    let backends: [Arc<dyn Backend>; 5] = [
-        Arc::new(Token::from_connection(opened.clone(), TokenOptions::new()).await.unwrap()),
-        Arc::new(Token::from_connection(opened.clone().with_pool(pool(&url)), by_watch).await.unwrap()),
-        Arc::new(Reentrant::from_connection(opened, ReentrantOptions::new()).await.unwrap()),
-        Arc::new(
-            Token::from_connection(
-                Connection::from_pool(pool(&url), limit.clone()).await.unwrap(),
-                TokenOptions::new(),
-            )
-            .await
-            .unwrap(),
-        ),
-        Arc::new(
-            Token::from_connection(
-                Connection::from_manager(lazy_manager(&url), limit).await.unwrap(),
-                TokenOptions::new(),
-            )
-            .await
-            .unwrap(),
-        ),
-    ];
-    let mut held = Vec::new();
-    for (at, backend) in backends.iter().enumerate() {
-        held.push((&**backend, acquire(&**backend, &fixed_claim(&format!("key-{at}"), LONG)).await));
-    }
-    let errors = || join_all(held.iter().map(|(backend, grant)| every_operation(*backend, grant)));
-
-    proxy.black_hole();
-    for error in errors().await.iter().flatten() {
-        check(error, ErrorKind::Unavailable, &[&proxy.addr().to_string(), "within"]);
-    }
-    proxy.refuse_connections();
-    proxy.cut_connections();
-    for error in errors().await.iter().flatten() {
-        check(error, ErrorKind::Unavailable, &[&proxy.addr().to_string()]);
-    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

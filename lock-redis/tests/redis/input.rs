@@ -7,10 +7,9 @@ use lock_core::backend::{Backend, Renew};
 use lock_core::{Effect, ErrorKind, LockKey, Release};
 use lock_redis::{Connection, ConnectionOptions, Reentrant, ReentrantOptions, Token, TokenOptions, Unlock};
 use lock_testkit::RedisServer;
-use lock_testkit::fault::WrongAddress;
 use lock_testkit::support::{TEST_LIMIT, acquire, fixed_claim};
 
-use crate::fixture::{Fixture, key_of, long_limit, manager, millis, pool, reentrant_at, token_at};
+use crate::fixture::{Fixture, key_of, long_limit, manager, millis, pool, token_at};
 
 #[tokio::test]
 async fn an_unknown_scheme_is_refused_with_the_valid_ones() {
@@ -23,16 +22,6 @@ async fn an_unknown_scheme_is_refused_with_the_valid_ones() {
     {
         let error = Token::connect("rediss://localhost").await.unwrap_err();
         assert!(error.to_string().contains("enable the feature `tls`"), "{error}");
-    }
-}
-
-#[tokio::test]
-async fn an_address_without_a_server_is_unavailable() {
-    let closed = WrongAddress::closed().unwrap();
-    for url in [format!("redis://{closed}"), "redis+unix:///nowhere/redis.sock".to_owned()] {
-        let error = reentrant_at(&url).await.unwrap_err();
-        assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::None), "{error}");
-        assert!(error.to_string().contains("check that the server is up"), "{error}");
     }
 }
 

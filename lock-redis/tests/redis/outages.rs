@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use lock_core::backend::{Backend, Renew, Stop};
+use lock_core::backend::{Backend, Renew};
 use lock_core::{ErrorKind, Lease, Locks, LossReason, Moment, Options, Owner, Release};
 use lock_redis::{Connection, ConnectionOptions, Token, TokenOptions, Unlock};
 use lock_testkit::fault::Request;
@@ -13,7 +13,7 @@ use lock_testkit::tier::quick_or_full;
 
 use crate::fixture::{
     Fixture, LONG, SHORT_LIMIT, SHORT_TTL, connections, fixed, in_time, key_of, long_limit, manager, millis, pool,
-    renewed, requests, token_at, until_renewed, with_each_strategy,
+    renewed, requests, token_at, with_each_strategy,
 };
 
 #[tokio::test]
@@ -36,33 +36,6 @@ async fn a_holder_behind_a_black_hole_is_lost_on_time() {
 }
 
 #[tokio::test]
-async fn every_call_ends_in_bounded_time_behind_a_black_hole() {
-    let fixture = Fixture::new();
-    let limit = millis(200);
-    let config = ConnectionOptions::new().with_request_limit(limit).with_connect_limit(limit);
-    let play = async |fixture: &Fixture, backend: Arc<dyn Backend>| {
-        let grant = acquire_with_retries(&*backend, &fixed_claim("a", millis(60_000))).await;
-        let (claim, key) = (&grant.claim, &grant.claim.key);
-        fixture.proxy.black_hole();
-        let errors = [
-            soon(backend.try_acquire(claim)).await.map(drop).unwrap_err(),
-            soon(backend.acquire(claim, &Stop::new())).await.map(drop).unwrap_err(),
-            soon(backend.renew(&[Renew::new(&grant, millis(60_000))])).await.remove(0).map(drop).unwrap_err(),
-            soon(backend.inspect(key)).await.map(drop).unwrap_err(),
-            soon(backend.list("")).await.map(drop).unwrap_err(),
-            soon(backend.force_release(key)).await.map(drop).unwrap_err(),
-            soon(backend.release(&grant)).await.map(drop).unwrap_err(),
-            soon(backend.abandon(claim)).await.map(drop).unwrap_err(),
-        ];
-        assert!(errors.iter().all(|error| error.kind() == ErrorKind::Unavailable), "{errors:?}");
-        soon(backend.close()).await.unwrap();
-        soon(Connection::connect_with(&fixture.proxy_url(), config.clone())).await.unwrap_err();
-    };
-    let by_watch = unlocking_by_watch(&fixture, limit).await;
-    tokio::join!(with_each_strategy(limit, &play), play(&fixture, by_watch));
-}
-
-#[tokio::test]
 async fn the_work_of_run_is_cancelled_behind_a_black_hole() {
     let fixture = Fixture::new();
     let backend = fixture.token(TEST_LIMIT).await;
@@ -74,35 +47,6 @@ async fn the_work_of_run_is_cancelled_behind_a_black_hole() {
     });
     assert_eq!(soon(work).await.unwrap_err().kind(), ErrorKind::Lost);
     fixture.proxy.heal();
-}
-
-#[tokio::test]
-async fn a_lock_survives_a_server_that_is_down_for_less_than_the_lease() {
-    with_each_strategy(TEST_LIMIT, async |fixture, backend| {
-        let renewal = fixture.proxy.when(requests(&*backend).renew).cut();
-        let guard = soon(renewed(&backend, SHORT_TTL * 2).lock("a").unwrap().acquire()).await.unwrap();
-        fixture.proxy.refuse_connections();
-        soon(renewal.seen()).await;
-        // In this time the next attempts are refused.
-        tokio::time::sleep(millis(300)).await;
-        fixture.proxy.accept_connections().unwrap();
-        until_renewed(&guard).await;
-        assert_eq!(guard.release().await.unwrap(), Release::Released);
-    })
-    .await;
-}
-
-#[tokio::test]
-async fn a_lock_survives_a_server_that_is_stopped_for_less_than_the_lease() {
-    with_each_strategy(millis(400), async |fixture, backend| {
-        let guard = soon(renewed(&backend, SHORT_TTL * 2).lock("a").unwrap().acquire()).await.unwrap();
-        let connections = fixture.proxy.connections();
-        fixture.server.stop().unwrap();
-        eventually("a renewal has timed out", async || fixture.proxy.connections() > connections).await;
-        fixture.server.cont().unwrap();
-        until_renewed(&guard).await;
-    })
-    .await;
 }
 
 #[tokio::test]

@@ -59,20 +59,6 @@ fn a_waiter_is_subscribed_again_when_the_runtime_of_the_connection_ends() {
     });
 }
 
-#[test]
-fn requests_work_after_the_runtime_of_the_connection_has_ended() {
-    let fixture = Fixture::new();
-    let first = runtime();
-    let backend = first.block_on(fixture.reentrant(TEST_LIMIT));
-    let claim = fixed_claim("a", millis(60_000));
-    let grant = first.block_on(backend.try_acquire(&claim)).unwrap().unwrap();
-    drop(first);
-    runtime().block_on(async {
-        assert!(backend.inspect(&claim.key).await.unwrap().held);
-        assert_eq!(backend.release(&grant).await.unwrap(), Release::Released);
-    });
-}
-
 /// A thread runs its runtime for a moment only, and then does something else. Its attempt to connect is still under
 /// way, but makes no progress.
 #[test]

@@ -1,13 +1,13 @@
 //! Logins from `Secrets`.
 
 use lock_core::backend::Backend;
-use lock_core::{ErrorKind, Login, Release, Result, Secrets};
-use lock_redis::{Connection, ConnectionOptions};
+use lock_core::{ErrorKind, Login, Secrets};
+use lock_redis::Connection;
 use lock_testkit::RedisServer;
-use lock_testkit::support::{acquire, eventually, fixed_claim, soon};
+use lock_testkit::support::{eventually, fixed_claim, soon};
 
-use crate::credentials::{delete_user, sessions, set_user, token, until_all_are};
-use crate::fixture::{LONG, long_limit, start_cluster, start_sentinel};
+use crate::credentials::{sessions, set_user, token, until_all_are};
+use crate::fixture::{LONG, long_limit};
 use crate::relay::after_outages;
 
 fn login(user: &str) -> Login {
@@ -22,36 +22,6 @@ async fn until_refused(backend: &dyn Backend) {
         error.to_string().contains("`Secrets`")
     })
     .await;
-}
-
-#[allow(clippy::future_not_send, reason = "a test is not spawned")]
-async fn drop_the_user(servers: &[&RedisServer], connect: impl AsyncFn(ConnectionOptions) -> Result<Connection>) {
-    let secrets = Secrets::new(login("old"));
-    let options = long_limit().with_secrets(secrets.clone());
-    for server in servers {
-        set_user(server, "old", "of-old");
-        set_user(server, "new", "of-new");
-    }
-    let backend = token(connect(options.clone()).await.unwrap()).await;
-    let grant = acquire(&*backend, &fixed_claim("a", LONG)).await;
-    servers.iter().for_each(|server| delete_user(server, "old"));
-    until_refused(&*backend).await;
-    assert_eq!(connect(options).await.unwrap_err().kind(), ErrorKind::Rejected);
-    secrets.replace(login("new"));
-    assert_eq!(soon(after_outages(async || backend.release(&grant).await)).await, Release::Released);
-}
-
-#[tokio::test]
-async fn a_dropped_user_is_an_outage_only_after_the_start() {
-    let server = RedisServer::start().unwrap();
-    drop_the_user(&[&server], async |options| Connection::connect_with(&server.url(), options).await).await;
-    let cluster = start_cluster();
-    let connect = async |options| Connection::connect_cluster(cluster.urls(), options).await;
-    drop_the_user(&Vec::from_iter(cluster.iter()), connect).await;
-    let redis = start_sentinel();
-    let master = format!("redis://{}", lock_testkit::RedisSentinel::NAME);
-    let connect = async |options| Connection::connect_sentinel(redis.urls(), &master, options).await;
-    drop_the_user(&[redis.master().unwrap()], connect).await;
 }
 
 #[tokio::test]

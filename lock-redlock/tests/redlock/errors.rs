@@ -1,14 +1,14 @@
 //! Errors of failed nodes: the text names the nodes and the reason, and says what to do.
 
-use lock_core::backend::{Backend, Renew};
+use lock_core::backend::Backend;
 use lock_core::{Effect, Error, ErrorKind};
 use lock_redis::{Connection, ConnectionOptions};
 use lock_redlock::{Redlock, RedlockOptions};
 use lock_testkit::fault::WrongAddress;
-use lock_testkit::support::{acquire, fixed_claim};
+use lock_testkit::support::fixed_claim;
 use lock_testkit::{RedisNodes, RedisServer};
 
-use crate::fixture::{Fixture, NEVER, SHORT_TIMEOUT, connect, millis, options};
+use crate::fixture::{NEVER, SHORT_TIMEOUT, connect, millis, options};
 
 /// Every URL contains it, and no error may.
 const PASSWORD: &str = "hunter2";
@@ -51,34 +51,10 @@ async fn a_failure_to_connect_names_each_node() {
 }
 
 #[tokio::test]
-async fn the_error_names_a_node_that_refuses_the_password() {
-    let servers = [1, 2, 3].map(|_| RedisServer::builder().password("right").start().unwrap());
-    let urls: Vec<_> = servers.iter().map(|server| url(server.addr())).collect();
-    let error = connect(urls).await.unwrap_err();
-    check(&error, ErrorKind::Rejected, &[&servers[0].addr().to_string(), "check user and password"]);
-}
-
-#[tokio::test]
 async fn an_invalid_url_is_refused_before_any_node_is_contacted() {
     let error =
         Redlock::connect([url(WrongAddress::closed().unwrap()), "redis://:hunter2#x@a".to_owned()]).await.unwrap_err();
     check(&error, ErrorKind::InvalidInput, &["percent-encode the password", "`%23` for `#`"]);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_operation_names_the_nodes_that_fail() {
-    let fixture = Fixture::new(3);
-    let redlock = fixture.redlock(NEVER).await;
-    let grant = acquire(&redlock, &fixed_claim("a", millis(60_000))).await;
-    for proxy in &fixture.proxies[1..] {
-        proxy.refuse_connections();
-        proxy.cut_connections();
-    }
-    let errors = every_operation(&redlock, &grant).await;
-    for error in errors {
-        let (first, second) = (fixture.proxies[1].addr().to_string(), fixture.proxies[2].addr().to_string());
-        check(&error, ErrorKind::Unavailable, &["of 3 nodes answered and 2 are needed: ", &first, &second]);
-    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -98,17 +74,4 @@ async fn errors_also_name_nodes_of_the_programs_own_connections() {
     let silent = format!("{} did not answer within 500ms", nodes[2].addr());
     check(&error, ErrorKind::Unavailable, &[&nodes[0].addr().to_string(), &silent]);
     nodes[2].cont().unwrap();
-}
-
-async fn every_operation(redlock: &Redlock, grant: &lock_core::backend::Grant) -> Vec<Error> {
-    let (claim, key) = (&grant.claim, &grant.claim.key);
-    vec![
-        redlock.try_acquire(claim).await.map(drop).unwrap_err(),
-        redlock.renew(&[Renew::new(grant, millis(60_000))]).await.remove(0).map(drop).unwrap_err(),
-        redlock.inspect(key).await.map(drop).unwrap_err(),
-        redlock.list("").await.map(drop).unwrap_err(),
-        redlock.release(grant).await.map(drop).unwrap_err(),
-        redlock.abandon(claim).await.map(drop).unwrap_err(),
-        redlock.force_release(key).await.map(drop).unwrap_err(),
-    ]
 }

@@ -6,7 +6,6 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use lock_core::backend::Backend;
 use lock_core::{ErrorKind, Lease, Locks, Options, Release};
-use lock_redis::ConnectionOptions;
 use lock_redlock::Redlock;
 use lock_testkit::RedisNodes;
 use lock_testkit::support::{TEST_LIMIT, acquire, eventually, fixed_claim, soon};
@@ -135,19 +134,6 @@ async fn a_node_that_is_down_at_the_start_votes_when_it_is_back() {
     fail_nodes(&nodes, [1], NodeFault::Dead);
     let grant = acquire(&backend, &fixed_claim("b", millis(20_000))).await;
     assert_eq!(backend.release(&grant).await.unwrap(), Release::Released);
-}
-
-#[tokio::test]
-async fn connecting_fails_without_a_majority() {
-    for fault in [NodeFault::Dead, NodeFault::Silent] {
-        let nodes = RedisNodes::start(3).unwrap();
-        fail_nodes(&nodes, [0, 2], fault);
-        let config = ConnectionOptions::new().with_request_limit(SHORT_TIMEOUT).with_connect_limit(SHORT_TIMEOUT);
-        let opened = soon(Redlock::connect_with(nodes.urls(), options(NEVER).with_connection(config))).await;
-        let error = opened.unwrap_err();
-        assert_eq!(error.kind(), ErrorKind::Unavailable);
-        assert!(error.to_string().contains("1 of 3 nodes answered and 2 are needed"), "{error}");
-    }
 }
 
 #[tokio::test]

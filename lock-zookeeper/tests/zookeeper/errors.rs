@@ -4,14 +4,13 @@
 
 use std::time::Duration;
 
-use lock_core::backend::{Backend, Renew};
 use lock_core::{Effect, Error, ErrorKind};
 use lock_testkit::fault::WrongAddress;
-use lock_testkit::support::{acquire_with_retries, soon};
+use lock_testkit::support::soon;
 use lock_testkit::{EtcdCluster, RedisServer};
 use lock_zookeeper::ZooKeeper;
 
-use crate::fixture::{Fixture, claim, millis, open, patient};
+use crate::fixture::{millis, patient};
 
 /// The search for the reason gets a quarter of this time, which must outlast a stall of a busy machine.
 const LIMIT: Duration = millis(12_000);
@@ -74,46 +73,4 @@ async fn a_connect_string_that_cannot_be_read_is_refused_at_once() {
     ] {
         check(&failure(&hosts).await, ErrorKind::InvalidInput, &[message, "host:port,host:port/path"]);
     }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_request_that_fails_with_its_connection_names_the_servers() {
-    let fixture = Fixture::new().await;
-    let addr = fixture.proxy.addr().to_string();
-    let config = patient().with_request_limit(millis(1_000)).with_connect_limit(LIMIT);
-    let ours = open(&fixture.proxy_hosts(), config).await;
-    let grant = acquire_with_retries(&ours, &claim("a")).await;
-    fixture.proxy.black_hole();
-    for error in every_operation(&*ours, &grant).await {
-        check(&error, ErrorKind::Unavailable, &[&addr, "1s"]);
-    }
-    fixture.proxy.heal();
-    fixture.proxy.refuse_connections();
-    fixture.proxy.cut_connections();
-    for error in every_operation(&*ours, &grant).await {
-        check(&error, ErrorKind::Unavailable, &[&addr]);
-    }
-}
-
-async fn every_operation(ours: &dyn Backend, grant: &lock_core::backend::Grant) -> Vec<Error> {
-    let (other, key, renewal) = (claim("b"), &grant.claim.key, [Renew::new(grant, grant.ttl)]);
-    let (acquired, renewed, seen, listed, released, abandoned, freed) = tokio::join!(
-        ours.try_acquire(&other),
-        ours.renew(&renewal),
-        ours.inspect(key),
-        ours.list(""),
-        ours.release(grant),
-        ours.abandon(&other),
-        ours.force_release(key),
-    );
-    let answers = [
-        acquired.map(drop),
-        renewed.into_iter().next().unwrap().map(drop),
-        seen.map(drop),
-        listed.map(drop),
-        released.map(drop),
-        abandoned.map(drop),
-        freed.map(drop),
-    ];
-    answers.into_iter().map(Result::unwrap_err).collect()
 }

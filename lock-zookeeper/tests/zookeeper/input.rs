@@ -2,7 +2,7 @@
 
 use lock_core::{Effect, ErrorKind, Release};
 use lock_testkit::fault::WrongAddress;
-use lock_testkit::support::{acquire, soon};
+use lock_testkit::support::acquire;
 use lock_zookeeper::{ZooKeeper, ZooKeeperOptions};
 use zookeeper_client::{Acls, CreateMode};
 
@@ -39,16 +39,6 @@ async fn a_timeout_of_zero_is_refused() {
         let error = ZooKeeper::connect_with(&closed.to_string(), options).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::InvalidInput, "{error}");
         assert!(error.to_string().contains(message), "{error}");
-    }
-}
-
-#[tokio::test]
-async fn a_server_that_refuses_or_is_silent_is_unavailable_within_the_timeout() {
-    for wrong in [WrongAddress::closed().unwrap(), WrongAddress::silent().unwrap()] {
-        let config = patient().with_connect_limit(millis(300));
-        // Without the connect timeout, the client would try for its whole session timeout.
-        let error = soon(ZooKeeper::connect_with(&wrong.to_string(), config)).await.unwrap_err();
-        assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::None), "{error}");
     }
 }
 

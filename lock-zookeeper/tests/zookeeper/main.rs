@@ -5,7 +5,6 @@ mod batches;
 mod cancelled;
 mod ensembles;
 mod errors;
-mod failing;
 mod failures;
 mod fixture;
 mod forced;

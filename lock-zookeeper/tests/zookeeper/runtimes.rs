@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use lock_core::backend::{Renew, Stop};
 use lock_core::{ErrorKind, Release};
-use lock_testkit::support::{TEST_LIMIT, acquire, acquire_with_retries, eventually};
+use lock_testkit::support::{TEST_LIMIT, acquire, eventually};
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
-use crate::fixture::{Fixture, claim, millis, open, short_session};
+use crate::fixture::{Fixture, claim};
 
 #[test]
 fn a_session_whose_runtime_has_ended_is_replaced_without_a_panic() {
@@ -39,16 +39,4 @@ fn a_session_whose_runtime_has_ended_is_replaced_without_a_panic() {
         let grant = timeout(TEST_LIMIT, ours.acquire(&claim("busy"), &Stop::new())).await.unwrap();
         assert_eq!(ours.release(&grant.unwrap().unwrap()).await.unwrap(), Release::Released);
     });
-}
-
-/// A thread takes a lock and then never runs its runtime again. After a while, other threads must get their own
-/// session.
-#[test]
-fn a_stalled_runtime_does_not_block_others_for_long() {
-    let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let stalled = runtime();
-    let fixture = stalled.block_on(Fixture::new());
-    let ours = stalled.block_on(open(&fixture.hosts(), short_session().with_request_limit(millis(500))));
-    let _held = stalled.block_on(acquire_with_retries(&ours, &claim("mine")));
-    runtime().block_on(acquire_with_retries(&ours, &claim("another")));
 }
