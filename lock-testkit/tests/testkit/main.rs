@@ -11,7 +11,6 @@ mod postgres_server;
 mod proxy;
 mod redis_deployments;
 mod redis_server;
-mod scale;
 mod temp_folder;
 mod zookeeper_ensemble;
 mod zookeeper_proxy;

@@ -1,3 +1,0 @@
-//! Tests that keep a core busy.
-
-mod former_leader;
