@@ -26,7 +26,8 @@ function redis.pcall(...)
   end
   commands[#commands + 1] = table.concat(line, ' ')
   if name == 'TIME' then
-    return {tostring(math.floor(now / 1000)), tostring(micros % 1000000)}
+    local convert = now % 2 == 0 and tostring or tonumber -- Dragonfly answers with numbers.
+    return {convert(math.floor(now / 1000)), convert(micros % 1000000)}
   elseif name == 'PTTL' then
     local ends = server.call('PEXPIRETIME', key)
     return ends < 0 and ends or ends - now

@@ -6,8 +6,8 @@ local lock, fence, value, ttl, fence_ttl = keys[1], keys[2], args[1], args[2], a
 
 if not call('GET', lock) then
   local last, time = call('GET', fence), call('TIME')
-  local micros = time[2]
-  local token = micros and time[1] .. (#micros == 6 and micros or string.sub('00000' .. micros, -6))
+  local micros = time[2] -- Dragonfly gives a number, and Redis a text.
+  local token = micros and time[1] .. string.sub('00000' .. micros, -6)
   if token and (not last or #last == #token and last < token)
     and call('SET', fence, token, 'PX', fence_ttl).ok
     and call('SET', lock, value, 'PX', ttl).ok then
