@@ -199,10 +199,8 @@ fn a_refusal_is_recognized_in_every_version_whatever_the_users_name_is() {
 }
 
 #[test]
-fn servers_that_are_not_supported_are_named() {
-    let kvrocks = crate::wire::info::check_version("kvrocks_version:2.14.0\r\nredis_version:4.0.0", "a:1").unwrap_err();
-    assert!(kvrocks.kind() == ErrorKind::Unsupported && kvrocks.to_string().contains("is Kvrocks 2.14.0"), "{kvrocks}");
-    // twemproxy closes the connection when it gets HELLO.
+fn twemproxy_is_named() {
+    // It closes the connection when it gets HELLO.
     let closed = Failure::from(io_error(io::ErrorKind::UnexpectedEof)).before_sending();
     let closed = explain(&closed, "redis", "connect");
     assert!(closed.kind() == ErrorKind::Unavailable && closed.to_string().contains("twemproxy"), "{closed}");

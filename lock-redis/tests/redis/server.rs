@@ -68,12 +68,19 @@ async fn a_server_without_resp3_is_refused() {
 }
 
 #[tokio::test]
-async fn a_server_that_is_too_old_is_refused_with_its_version() {
-    let info = bulk("# Server\r\nredis_version:5.0.14\r\n");
-    let addr = responder(&[("HELLO", HELLO), ("INFO", &info)]).await;
-    let error = reentrant_at(&format!("redis://{addr}")).await.unwrap_err();
-    assert_eq!(error.kind(), ErrorKind::Unsupported, "{error}");
-    assert!(error.to_string().contains("Redis 5.0.14, and 6.0 or newer is needed"), "{error}");
+async fn a_server_that_is_too_old_or_no_redis_is_refused_by_name() {
+    for (info, name) in [
+        ("redis_version:5.0.14", "Redis 5.0.14, and 6.0 or newer is needed"),
+        ("garnet_version:1.0.0\r\nredis_version:7.4.3", "Garnet 1.0.0"),
+        ("kvrocks_version:2.15.0\r\nredis_version:7.0.0", "Kvrocks 2.15.0"),
+    ] {
+        let url = format!("redis://{}", responder(&[("HELLO", HELLO), ("INFO", &bulk(info))]).await);
+        let quick = Connection::connect_with(&url, long_limit().with_quick_start(true)).await.unwrap();
+        let quick = Token::from_connection(quick, TokenOptions::new()).await;
+        for error in [quick.unwrap_err(), reentrant_at(&url).await.unwrap_err()] {
+            assert!(error.kind() == ErrorKind::Unsupported && error.to_string().contains(name), "{error}");
+        }
+    }
 }
 
 #[tokio::test]

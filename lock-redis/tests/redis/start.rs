@@ -12,7 +12,6 @@ use lock_testkit::support::{acquire, fixed_claim};
 
 use crate::fixture::{long_limit, millis, renewed};
 use crate::permissions::server_for;
-use crate::server::{HELLO, bulk, responder};
 
 async fn token(url: &str, quick_start: bool) -> Result<Arc<dyn Backend>> {
     let options = long_limit().with_quick_start(quick_start);
@@ -94,13 +93,4 @@ async fn after_a_quick_start_the_first_lock_names_the_missing_permission() {
     let error = backend.try_acquire(&fixed_claim("a", millis(30_000))).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Rejected);
     assert!(error.to_string().contains("SET on the key `hasp-fence:{hasp:a}`"), "{error}");
-}
-
-#[tokio::test]
-async fn a_quick_start_refuses_a_server_that_is_too_old() {
-    let info = bulk("# Server\r\nredis_version:5.0.14\r\n");
-    let addr = responder(&[("HELLO", HELLO), ("INFO", &info)]).await;
-    let error = token(&format!("redis://{addr}"), true).await.unwrap_err();
-    assert_eq!(error.kind(), ErrorKind::Unsupported, "{error}");
-    assert!(error.to_string().contains("Redis 5.0.14, and 6.0 or newer is needed"), "{error}");
 }

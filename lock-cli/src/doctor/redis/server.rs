@@ -20,6 +20,8 @@ const MIN_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const MIN_VERSION: (u32, u32) = (6, 0);
 /// The oldest version that can keep readers and permits.
 const SHARING_VERSION: (u32, u32) = (6, 2);
+/// The servers that `lock-redis` refuses: the field with their own version, and their name.
+const UNSUPPORTED: [(&str, &str); 2] = [("garnet_version", "Garnet"), ("kvrocks_version", "Kvrocks")];
 
 /// The checks that each server gets.
 const CHECKS: [&str; 7] = ["version", "eviction", "persistence", "saving", "replication", "clock", fences::CHECK];
@@ -98,6 +100,13 @@ impl Server {
     }
 
     fn version(&self) -> Known<Finding> {
+        for (field, name) in UNSUPPORTED {
+            if let Ok(version) = self.info.field(&[field]) {
+                let finding =
+                    Finding::danger("version", format!("{name} {version}"), format!("{name} is not supported"));
+                return Ok(finding.fix("use Redis or Valkey"));
+            }
+        }
         let (name, version) = match self.info.field(&["valkey_version"]) {
             Ok(version) => ("Valkey", version),
             Err(_) => ("Redis", self.info.field(&["redis_version"])?),
@@ -108,10 +117,6 @@ impl Server {
         };
         let (found, meaning) = (format!("{name} {version}"), "locks need 6.0 or newer");
         Ok(if (major, minor) < MIN_VERSION {
-            if let Ok(version) = self.info.field(&["kvrocks_version"]) {
-                let finding = Finding::danger("version", format!("Kvrocks {version}"), "Kvrocks is not supported");
-                return Ok(finding.fix("use Redis or Valkey"));
-            }
             Finding::danger("version", found, meaning).fix("upgrade the server")
         } else if (major, minor) < SHARING_VERSION {
             let meaning = "exclusive locks work, but --shared and --permits need 6.2 or newer";
@@ -356,8 +361,9 @@ mod tests {
     }
 
     #[test]
-    fn kvrocks_is_named() {
-        assert_eq!(findings("kvrocks_version:2.14.0 redis_version:4.0.0")[0].found, "Kvrocks 2.14.0");
+    fn garnet_and_kvrocks_are_named() {
+        assert_eq!(findings("garnet_version:1.0.0 redis_version:7.4.3")[0].found, "Garnet 1.0.0");
+        assert_eq!(findings("kvrocks_version:2.15.0 redis_version:7.0.0")[0].found, "Kvrocks 2.15.0");
     }
 
     #[test]
