@@ -108,6 +108,10 @@ fn classify(error: &RedisError, server: &str) -> Diagnosis {
         && let (kind, advice) = refused(code, error.detail().unwrap_or_default())
         && (error.kind() != Kind::AuthenticationFailed || kind == ErrorKind::Unavailable || code == "DENIED")
     {
+        if may_be_applied(code) {
+            let problem = format!("the proxy {server} got no result from its server ({error})");
+            return Diagnosis { kind, effect: Effect::Unknown, problem, advice };
+        }
         // Each request is one command, and a refused command has no effect.
         return Diagnosis { kind, effect: Effect::None, problem: format!("{server} refused: {error}"), advice };
     }
@@ -161,6 +165,12 @@ fn classify(error: &RedisError, server: &str) -> Diagnosis {
     }
 }
 
+/// Whether the request may be applied although it got this error reply. Envoy sends `upstream failure` if its timeout
+/// is over or its connection has ended. For DEL it sends `finished with 1 error(s)` instead.
+fn may_be_applied(code: &str) -> bool {
+    matches!(code, "upstream" | "finished")
+}
+
 /// The kind and the advice for an error reply, by its first word.
 fn refused(code: &str, detail: &str) -> (ErrorKind, &'static str) {
     match code {
@@ -169,6 +179,13 @@ fn refused(code: &str, detail: &str) -> (ErrorKind, &'static str) {
         }
         "ERR" if detail.contains("max number of clients") => {
             (ErrorKind::Unavailable, "it accepts no more connections, so raise `maxclients`")
+        }
+        // If SELECT fails during a login, the redis crate replaces the first word of Envoy's reply with `ERR`.
+        _ if may_be_applied(code) || matches!((code, detail), ("ERR", "failure") | ("no" | "ERR", "upstream host")) => {
+            (
+                ErrorKind::Unavailable,
+                "check that the server behind the proxy is up, and answers within the proxy's timeout",
+            )
         }
         "DENIED" => (ErrorKind::Rejected, "it is in protected mode, so give it a password, or set `protected-mode no`"),
         "ERR"
@@ -238,6 +255,10 @@ mod tests {
             (reply("ERR DB index is out of range"), ErrorKind::Rejected, Effect::None, "number of the database"),
             (reply("ERR unknown command"), ErrorKind::Backend, Effect::None, "Redis 6.2"),
             (reply("ERR unknown command `GETDEL`"), ErrorKind::Unsupported, Effect::None, "Redis 6.2"),
+            (reply("upstream failure"), ErrorKind::Unavailable, Effect::Unknown, "behind the proxy"),
+            (reply("finished with 1 error(s)"), ErrorKind::Unavailable, Effect::Unknown, "behind the proxy"),
+            (reply("no upstream host"), ErrorKind::Unavailable, Effect::None, "behind the proxy"),
+            (reply("ERR failure"), ErrorKind::Unavailable, Effect::None, "behind the proxy"),
             (reply("SURPRISE what"), ErrorKind::Backend, Effect::None, "Redis 6.2"),
         ];
         for (source, kind, effect, advice) in table {

@@ -9,7 +9,7 @@ use lock_core::{Advice, Effect, Error, ErrorKind, Login, Remedy};
 use redis::RedisError;
 
 pub(crate) use self::reply::{UNKNOWN_HASH, blames_server, is_about_key, is_acceptable, is_in_script, server_code};
-use self::reply::{diagnose_code, is_unknown_command};
+use self::reply::{diagnose_code, is_unknown_command, may_be_applied};
 
 /// Why a request failed, and at which server. The operation that sent the request is added later, by [`explain`].
 #[derive(Clone, Debug)]
@@ -139,7 +139,7 @@ impl Failure {
 
     /// Whether the server refused the request, and so changed nothing.
     pub(crate) fn is_refusal(&self) -> bool {
-        matches!(&self.cause, Cause::Redis(error) if server_code(error).is_some())
+        matches!(&self.cause, Cause::Redis(error) if server_code(error).is_some_and(|code| !may_be_applied(code)))
     }
 
     /// Whether a node of a cluster has named another one for the request.
@@ -353,6 +353,10 @@ fn diagnose(error: &RedisError, server: &str) -> Diagnosis {
     if let Some(code) = server_code(error) {
         let detail = error.detail().unwrap_or_default();
         let (kind, remedy) = diagnose_code(code, detail);
+        if may_be_applied(code) {
+            let problem = format!("the proxy {server} got no answer from its server ({code} {detail})");
+            return Diagnosis::new(kind, Effect::Unknown, problem, remedy);
+        }
         // The rest of a `DENIED` reply is a page of advice.
         let detail = if code == "DENIED" { detail.split(" because ").next().unwrap_or(detail) } else { detail };
         // Our scripts check before they write, so a refused request has changed nothing.

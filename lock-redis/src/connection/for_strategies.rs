@@ -36,8 +36,8 @@ impl Connection {
     ///
     /// # Errors
     ///
-    /// `Unavailable`, `Rejected` or `Backend`, with the effect of the request. An error reply counts as no effect, so a
-    /// script must check before it writes.
+    /// `Unavailable`, `Rejected` or `Backend`, with the effect of the request. An error reply of the server counts as
+    /// no effect, so a script must check before it writes.
     ///
     /// # Cancel safety
     ///

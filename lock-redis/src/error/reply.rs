@@ -1,4 +1,4 @@
-//! The error replies of Redis 6.0 to 8.8 and of Valkey up to 9.1.
+//! The error replies of Redis 6.0 to 8.8, of Valkey up to 9.1, and of Envoy's Redis proxy.
 
 use lock_core::cli::NO_DANGER;
 use lock_core::{Advice, Error, ErrorKind, Remedy};
@@ -29,6 +29,10 @@ pub(super) fn diagnose_code(code: &str, detail: &str) -> (ErrorKind, Advice) {
         "ERR" if detail.contains("max number of clients") => {
             (ErrorKind::Unavailable, "it accepts no more connections, so raise maxclients or use fewer connections")
         }
+        _ if is_proxy_outage(code, detail) => (
+            ErrorKind::Unavailable,
+            "check that the server behind the proxy is up, and answers within the proxy's timeout",
+        ),
         "DENIED" => (
             ErrorKind::Rejected,
             "it accepts only clients on its own machine, so give it a password, or set protected-mode no",
@@ -67,6 +71,18 @@ pub(super) fn diagnose_code(code: &str, detail: &str) -> (ErrorKind, Advice) {
         _ => (ErrorKind::Backend, "this reply is unexpected, so look it up, or report it as a bug"),
     };
     (kind, text.into())
+}
+
+/// Whether Envoy says that it has no server, or has got no answer from it.
+fn is_proxy_outage(code: &str, detail: &str) -> bool {
+    // If SELECT fails during a login, the redis crate replaces the first word with `ERR`.
+    matches!((code, detail), ("upstream", _) | ("ERR", "failure") | ("no" | "ERR", "upstream host"))
+}
+
+/// Whether the request may be applied although it got this error reply. Envoy sends `upstream failure` if its timeout
+/// is over or its connection has ended, so the server may even apply the request later.
+pub(super) fn may_be_applied(code: &str) -> bool {
+    code == "upstream"
 }
 
 /// Whether the cause of a refusal lies in this server, so that another server might accept the request. That is every

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use deadpool_redis::Connection;
+use futures_util::TryFutureExt;
 use lock_core::backend::RequestLimit;
 use lock_core::{FencingToken, Release};
-use redis::{RedisResult, Value};
+use redis::{RedisError, RedisResult, Value};
 
 use crate::connection::transport::pool::NamedPool;
 use crate::error::{Cause, Failure};
@@ -73,7 +74,8 @@ async fn unlock_on(
     let mut delete = redis::pipe();
     delete.cmd("DEL").arg(key).cmd("EXEC").ignore_errors();
     for _ in 0..TRIES {
-        let found: Vec<Option<Vec<u8>>> = with_timeout(growing, limit, watch.query_async(connection)).await?;
+        let found: Vec<Option<Vec<u8>>> =
+            with_timeout(growing, limit, watch.query_async(connection).map_err(first_reply)).await?;
         let mut texts = found.iter().map(|reply| std::str::from_utf8(reply.as_deref()?).ok());
         let holder = texts.next().flatten();
         let last_token = texts.next().flatten().and_then(|last| last.parse().ok()).map(FencingToken::new);
@@ -94,4 +96,10 @@ async fn unlock_on(
         // EXEC returned nil: the key was changed or has expired since WATCH, so it is read again.
     }
     Err(Cause::Changed(TRIES).into())
+}
+
+/// The first error reply to a pipeline. The error of the whole pipeline has no code, unless the redis crate knows it.
+fn first_reply(error: RedisError) -> RedisError {
+    let replies = error.clone().into_server_errors().unwrap_or_default();
+    replies.first().map_or(error, |(_, reply)| reply.clone().into())
 }

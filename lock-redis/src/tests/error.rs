@@ -140,6 +140,8 @@ fn each_failure_has_its_kind_its_effect_and_a_remedy() {
         (reply("ERR unknown subcommand 'SHARDNUMSUB'").into(), K::Unsupported, E::None, "lacks this command"),
         (reply("ERR DB index is out of range").into(), K::Rejected, E::None, "number of the database"),
         (reply("EXECABORT Transaction discarded because of: LOADING a").into(), K::Unavailable, E::None, "loading"),
+        (reply("upstream failure").into(), K::Unavailable, E::Unknown, "behind the proxy"),
+        (reply("no upstream host").into(), K::Unavailable, E::None, "behind the proxy"),
         (reply("ERR something new").into(), K::Backend, E::None, "report it"),
         (RedisError::from((Kind::AuthenticationFailed, "no")).into(), K::Rejected, E::None, "user and password"),
         (RedisError::from((Kind::RESP3NotSupported, "no")).into(), K::Unsupported, E::None, "6.0 or newer"),

@@ -64,6 +64,7 @@ const URLS: &[&str] = &[
 const SHOWN: &[&str] = &[r#"addr: Tcp("a", 1)"#, r#"addr: TcpTls { host: "a", port: 1 }"#, r#"addr: Unix("/a")"#];
 
 const REFUSALS: &[&str] = &[
+    "upstream failure",
     "MOVED 3999 127.0.0.1:6381",
     "ASK 1 :7000",
     "ERR Error running script (call to f_ab12): @user_script:5: -OOM command not allowed",

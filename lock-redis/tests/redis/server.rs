@@ -4,16 +4,16 @@ use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use lock_core::backend::Backend;
-use lock_core::{ErrorKind, Mode};
-use lock_redis::{Connection, Fair, FairOptions, Token, TokenOptions};
+use lock_core::backend::{Backend, Grant};
+use lock_core::{ErrorKind, Mode, Moment};
+use lock_redis::{Call, Connection, Fair, FairOptions, Script, Token, TokenOptions, Unlock};
 use lock_testkit::RedisServer;
 use lock_testkit::support::{acquire, fixed_claim};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tracing::Level;
 
-use crate::fixture::{long_limit, millis, reentrant_at, token_at};
+use crate::fixture::{LONG, long_limit, manager, millis, pool, reentrant_at, token_at};
 use crate::log::Log;
 
 /// Simulates a server. It answers each command with the text from `script`, and with `+OK` if there is none.
@@ -80,6 +80,23 @@ async fn a_server_that_is_too_old_or_no_redis_is_refused_by_name() {
         for error in [quick.unwrap_err(), reentrant_at(&url).await.unwrap_err()] {
             assert!(error.kind() == ErrorKind::Unsupported && error.to_string().contains(name), "{error}");
         }
+    }
+}
+
+#[tokio::test]
+async fn an_outage_behind_envoy_is_reported_by_a_login_a_pipeline_and_a_manager() {
+    let failed = ["SELECT", "WATCH", "EVAL"].map(|command| (command, "-upstream failure\r\n"));
+    let others = [("HELLO", HELLO), ("PING", "+PONG\r\n"), ("PUBLISH", ":0\r\n")];
+    let url = format!("redis://{}", responder(&[failed, others].concat()).await);
+    let quick = long_limit().with_quick_start(true);
+    let pooled = Connection::from_pool(pool(&url), quick.clone()).await.unwrap();
+    let watching = Token::from_connection(pooled, TokenOptions::new().with_unlock(Unlock::Watch)).await.unwrap();
+    let released = watching.release(&Grant::new(fixed_claim("a", LONG), Moment::now(), LONG)).await;
+    let managed = Connection::from_manager(manager(&format!("{url}?protocol=resp3")).await, quick).await.unwrap();
+    let run = async || managed.run_script::<()>("test", &Script::new(""), &Call { keys: &[], args: &[] }).await;
+    for answer in [token_at(&format!("{url}/1")).await.map(drop), released.map(drop), run().await, run().await] {
+        let error = answer.unwrap_err();
+        assert!(error.kind() == ErrorKind::Unavailable && error.to_string().contains("behind the proxy"), "{error}");
     }
 }
 

@@ -10,14 +10,16 @@
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use lock_core::Owner;
+use lock_core::{ErrorKind, Owner};
 use redis::aio::{ConnectionLike, ConnectionManager};
-use redis::{Cmd, Pipeline, RedisFuture, RedisResult, Value};
+use redis::{Cmd, Pipeline, RedisError, RedisFuture, RedisResult, Value};
+
+use crate::error::Failure;
 
 /// A manager that adds a marker to each request. It supports no transactions.
 pub(super) struct Marked<'a> {
     pub(super) manager: ConnectionManager,
-    /// Whether the marker is `EVAL` instead of the cheaper `PING`. It changes whenever the server refuses the marker.
+    /// Whether the marker is `EVAL` instead of the cheaper `PING`. It changes when the server refuses the marker.
     pub(super) uses_script: &'a AtomicBool,
 }
 
@@ -34,7 +36,11 @@ impl Marked<'_> {
         let problem = match replies.pop() {
             Some(Value::BulkString(echo)) if echo == text.as_bytes() => return Ok(replies),
             Some(Value::ServerError(refusal)) => {
-                self.uses_script.store(!uses_script, Ordering::Relaxed);
+                // An outage says nothing about the marker. Behind a proxy that drops the argument of PING, a change
+                // would fail every later request.
+                if Failure::from(RedisError::from(refusal.clone())).kind() != ErrorKind::Unavailable {
+                    self.uses_script.store(!uses_script, Ordering::Relaxed);
+                }
                 // A server that is loading or busy refuses all commands alike, and the caller needs that reason.
                 if replies.iter().all(|reply| matches!(reply, Value::ServerError(it) if it.code() == refusal.code())) {
                     return Ok(replies);
