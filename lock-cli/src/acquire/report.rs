@@ -81,6 +81,8 @@ impl Report {
             !holder::is_group(found) && found.label.as_deref().is_some_and(|other| other != self.label)
         };
         match (held.iter().find(|(_, found)| is_other(found)), &held[..]) {
+            // This is the waiter's own grant, which may still wait for replicas.
+            (None, [(_, found)]) if !holder::is_group(found) && found.label.as_ref() == Some(&self.label) => None,
             (Some((key, found)), _) | (None, [(key, found)]) => {
                 Some(format!("waiting for `{key}`, held by {}", holder::name(found)))
             }
