@@ -45,6 +45,7 @@ pub fn name_in_url(error: &Error) -> Option<&'static str> {
         Remedy::Prefix => "?prefix=TEXT",
         Remedy::Schema => "?schema=NAME",
         Remedy::Pooler => "?pooler=true",
+        Remedy::Replicas => "?min-replicas",
         Remedy::Code => "",
         _ => return None,
     })
@@ -89,6 +90,11 @@ fn specific_advice(error: &Error, urls: &[Url]) -> Option<Advice> {
         }
         Remedy::Login if urls.iter().any(|url| input::clean(&url.password) != url.password) => {
             "check the user, and the password, which has a space, a line end or quotes around it"
+        }
+        // A restart would refuse the other cluster again.
+        Remedy::Restart if has("cluster-id") => {
+            "correct the address or the member, or correct ?cluster-id if it is mistyped, or if the cluster was \
+             replaced and its holders have stopped"
         }
         _ => return None,
     };

@@ -138,7 +138,8 @@ impl AcquireOptions {
         keys: &[LockKey],
         waiter: Waiter<'_>,
     ) -> Result<LockSetGuard, Failure> {
-        let modes = iter::once(self.mode.on(&**client.locks.backend())?).chain(iter::repeat(Mode::Exclusive));
+        let mode = self.mode.on(&client.store, &**client.locks.backend())?;
+        let modes = iter::once(mode).chain(iter::repeat(Mode::Exclusive));
         let limit = if self.no_wait { Some(Duration::ZERO) } else { self.wait.or(self.timeout) };
         let waits = limit != Some(Duration::ZERO);
         let limit = limit

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use lock_any::input;
+use lock_any::store::Kind;
 use lock_core::Mode;
 use lock_core::backend::Backend;
 
@@ -19,13 +20,17 @@ pub(crate) struct ModeOptions {
 
 impl ModeOptions {
     /// Returns the mode. If the store does not support the mode, the error says what to do instead.
-    pub(crate) fn on(&self, backend: &dyn Backend) -> Result<Mode, Failure> {
+    pub(crate) fn on(&self, store: &Kind, backend: &dyn Backend) -> Result<Mode, Failure> {
         let mode = if self.shared { Mode::Shared } else { self.permits.unwrap_or_default() };
         if mode.is_exclusive() || backend.supports(mode) {
             return Ok(mode);
         }
         let name = backend.name();
         let remedy = match name {
+            _ if has_min_replicas(store) => {
+                "no Redis lock with ?min-replicas has them, so use PostgreSQL, etcd or ZooKeeper, or remove it and \
+                 use ?strategy=fair, for all clients of the key"
+            }
             "redis-token" | "redis-fair" if !Mode::permit(1).is_ok_and(|permit| backend.supports(permit)) => {
                 "upgrade the server to Redis 6.2 or newer"
             }
@@ -37,6 +42,14 @@ impl ModeOptions {
         };
         let lacked = if self.shared { "shared locks" } else { "permits" };
         Err(Failure::usage(format!("this store ({name}) has no {lacked}; {remedy}")))
+    }
+}
+
+fn has_min_replicas(store: &Kind) -> bool {
+    match store {
+        #[cfg(feature = "redis")]
+        Kind::Redis(redis) => redis.has_min_replicas(),
+        _ => false,
     }
 }
 

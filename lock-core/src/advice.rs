@@ -97,4 +97,6 @@ pub enum Remedy {
     Code,
     /// A restart of the program, because its store was replaced.
     Restart,
+    /// The number of replicas that must have a lock.
+    Replicas,
 }

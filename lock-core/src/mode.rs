@@ -84,7 +84,7 @@ impl Mode {
             Self::Permit { of } => {
                 Self::permit(of.get().into())?;
                 "this strategy has no semaphores; use `Fair` or `Token` on Redis 6.2 or newer without \
-                 `min_replicas`, `Lease` on PostgreSQL, etcd or ZooKeeper"
+                 `min_replicas` (`min-replicas` in a URL), `Lease` on PostgreSQL, etcd or ZooKeeper"
             }
         };
         if backend.supports(self) {

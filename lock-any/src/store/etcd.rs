@@ -36,8 +36,11 @@ impl Etcd {
                 return Err(message.to_owned());
             }
         }
+        if let Some(id) = url.take_word("cluster-id") {
+            options = options.with_cluster_id(cluster_id(&id)?);
+        }
         let files = Files::take(&mut url);
-        url.check_parameters(&[], "prefix, names, sslrootcert, sslcert, sslkey")?;
+        url.check_parameters(&[], "prefix, names, cluster-id, sslrootcert, sslcert, sslkey")?;
         if !matches!(&*url.path, "" | "/") {
             let message = "an etcd URL cannot have a path; write ?prefix=PATH/ to keep the locks below a path";
             return Err(message.to_owned());
@@ -61,4 +64,24 @@ impl Etcd {
     pub(super) async fn connect(&self) -> Result<Arc<dyn Backend>> {
         Ok(Arc::new(lock_etcd::Etcd::connect_with(self.endpoints.clone(), self.options.clone()).await?))
     }
+}
+
+/// Reads an id in hex, as our messages print it, or in decimal, as `etcdctl` does.
+///
+/// The length tells them apart, except for about one decimal id in 1,800, which is short enough to be read as hex. The
+/// cluster is then refused, and the error has its id in hex.
+fn cluster_id(text: &str) -> Result<u64, String> {
+    const HEX_DIGITS: usize = 16;
+
+    let id = match text.strip_prefix("0x") {
+        Some(hex) => u64::from_str_radix(hex, 16),
+        None if text.len() <= HEX_DIGITS => u64::from_str_radix(text, 16),
+        None => text.parse(),
+    };
+    // No cluster has the id 0.
+    id.ok().filter(|id| *id != 0).ok_or_else(|| {
+        "`cluster-id` in the URL of the store is not the id of a cluster; write the ClusterID that `etcdctl endpoint \
+         status -w fields` prints, or the same in hex"
+            .to_owned()
+    })
 }

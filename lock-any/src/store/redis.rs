@@ -14,7 +14,11 @@ use crate::store::Limits;
 use crate::store::tls::Files;
 use crate::store::url::{SENTINEL_PASSWORD, SENTINEL_USER, Scheme, Url};
 
-const PARAMETERS: &str = "db, strategy, prefix, retention, sslrootcert, sslcert, sslkey";
+const PARAMETERS: &str =
+    "db, strategy, prefix, retention, batches, min-replicas, replica-timeout, sslrootcert, sslcert, sslkey";
+
+/// The default of `replica-timeout`. Redisson waits as long.
+const REPLICA_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A Redis, and the strategy that keeps the locks there.
 #[derive(Clone)]
@@ -61,8 +65,19 @@ impl Redis {
                 Strategy::Reentrant(options) => Strategy::Reentrant(options.with_fence_outlives(retention)),
             };
         }
-        let access = Access::read(Files::take(&mut url), url.is_tls, limits)?;
+        let strategy = strategy.with_replicas_of(&mut url)?;
+        let batches = take_batches(&mut url)?;
+        let access = Access::read(Files::take(&mut url), url.is_tls, batches, limits)?;
         Ok(Self { secrets: access.secrets(&url), server: Server::read(url)?, access, strategy })
+    }
+
+    /// Whether a grant waits for replicas.
+    pub fn has_min_replicas(&self) -> bool {
+        match &self.strategy {
+            Strategy::Token(options) => options.min_replicas.is_some(),
+            Strategy::Fair(_) => false,
+            Strategy::Reentrant(options) => options.min_replicas.is_some(),
+        }
     }
 
     pub async fn connection(&self) -> Result<Connection> {
@@ -81,6 +96,37 @@ impl Redis {
             Strategy::Fair(options) => Arc::new(Fair::from_connection(connection, options.clone()).await?),
             Strategy::Reentrant(options) => Arc::new(Reentrant::from_connection(connection, options.clone()).await?),
         })
+    }
+}
+
+impl Strategy {
+    /// Removes the parameters `min-replicas` and `replica-timeout`, and applies them. They are checked here, because an
+    /// error of the backend would use other names.
+    fn with_replicas_of(self, url: &mut Url) -> Result<Self, String> {
+        let limit = url.take_duration("replica-timeout")?;
+        let Some(count) = url.take("min-replicas") else {
+            let message = "`replica-timeout` has no effect without `min-replicas`; add min-replicas=1, or remove it";
+            return if limit.is_some() { Err(message.to_owned()) } else { Ok(self) };
+        };
+        let Some(count) = count.parse::<u32>().ok().filter(|count| *count > 0) else {
+            let message = "`min-replicas` in the URL of the store is not a number above 0; write how many replicas \
+                           must have a lock, or remove it";
+            return Err(message.to_owned());
+        };
+        let limit = limit.unwrap_or(REPLICA_TIMEOUT);
+        if !(Duration::from_millis(1)..=Lease::MAX_TTL).contains(&limit) {
+            let message = "`replica-timeout` is below 1 ms or above 365 days; keep it well below a third of the ttl";
+            return Err(message.to_owned());
+        }
+        match self {
+            Self::Token(options) => Ok(Self::Token(options.with_min_replicas(count, limit))),
+            Self::Reentrant(options) => Ok(Self::Reentrant(options.with_min_replicas(count, limit))),
+            Self::Fair(_) => {
+                let message = "the strategy `fair` cannot wait for replicas; remove `min-replicas` from the URL of the \
+                               store, or use strategy=token for all clients of the key";
+                Err(message.to_owned())
+            }
+        }
     }
 }
 
@@ -153,6 +199,22 @@ pub(super) fn take_retention(url: &mut Url) -> Result<Option<Duration>, String> 
         return Err("`retention` is above 365 days; use a shorter one".to_owned());
     }
     Ok(retention)
+}
+
+/// Removes the parameter `batches`, and returns whether locks may share a request.
+pub(super) fn take_batches(url: &mut Url) -> Result<bool, String> {
+    match url.take_word("batches").as_deref() {
+        Some("true") if url.scheme == Scheme::RedisCluster => {
+            Err("a Redis Cluster has no batches; remove `batches` from the URL of the store".to_owned())
+        }
+        None | Some("true") => Ok(true),
+        Some("false") => Ok(false),
+        Some(_) => {
+            let message = "the URL of the store has an unknown value of `batches`; write false if a proxy spreads the \
+                           keys over shards, or true";
+            Err(message.to_owned())
+        }
+    }
 }
 
 /// Removes the parameter `db`, and returns the database that it or `path` names. Empty if neither does.

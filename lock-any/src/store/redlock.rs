@@ -23,9 +23,13 @@ pub struct Redlock {
 
 impl Redlock {
     pub(super) fn read(mut nodes: Vec<Url>, limits: Limits) -> Result<Self, String> {
-        let (mut is_fenced, mut options, mut files) = (true, RedlockOptions::new(), Files::default());
+        let mut is_fenced = true;
+        let mut options = RedlockOptions::new();
+        let mut files = Files::default();
+        let mut batches = true;
         if let Some(last) = nodes.last_mut() {
             files = Files::take(last);
+            batches = redis::take_batches(last)?;
             is_fenced = last.take_strategy(&["fenced", "plain"], "redlock-")? == "fenced";
             if let Some(retention) = redis::take_retention(last)? {
                 options = options.with_fence_outlives(retention);
@@ -34,7 +38,7 @@ impl Redlock {
                 options = options.with_prefix(prefix);
             }
         }
-        let access = Access::read(files, nodes.iter().any(|node| node.is_tls), limits)?;
+        let access = Access::read(files, nodes.iter().any(|node| node.is_tls), batches, limits)?;
         options.connection = access.options();
         for (at, node) in nodes.iter().enumerate() {
             options = options.with_node_secrets(at, access.secrets(node));

@@ -23,7 +23,7 @@ pub(crate) struct Client {
     /// A waiter replaces them when it disconnects. Keep no clone or lock across an acquisition, because that would keep
     /// the old connections open.
     pub(crate) locks: Locks,
-    store: Kind,
+    pub(super) store: Kind,
     options: Options,
 }
 

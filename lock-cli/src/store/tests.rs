@@ -106,6 +106,26 @@ fn db_selects_the_database_on_every_kind_of_redis() {
 }
 
 #[test]
+fn batches_are_turned_off_on_every_kind_of_redis() {
+    let has_batches = |url: &str| match read(url).unwrap().kind {
+        Kind::Redis(redis) => redis.access.options().batches,
+        Kind::Redlock(redlock) => redlock.access.options().batches,
+        _ => panic!("{url}"),
+    };
+    for url in ["rediss://a", "unix:/a", "redis-sentinel://a/m", "redis-cluster://a", "redlock:unix:/a,unix:/b"] {
+        assert!(has_batches(url) && !has_batches(&format!("{url}?batches=false")), "{url}");
+    }
+}
+
+#[test]
+fn a_cluster_id_is_decimal_or_hex() {
+    for text in ["1311768467139281697", "1234567887654321", "0X1234567887654321"] {
+        let Kind::Etcd(etcd) = read(&format!("etcd://a?cluster-id={text}")).unwrap().kind else { panic!("{text}") };
+        assert_eq!(etcd.options.cluster_id, Some(0x1234_5678_8765_4321), "{text}");
+    }
+}
+
+#[test]
 fn what_is_part_of_the_name_of_a_lock_is_never_trimmed() {
     for (form, expected) in [
         ("redis://a?prefix=j: ", "redis://a:6379?prefix=j:%20"),

@@ -71,6 +71,7 @@ fn what_cannot_work_is_refused_with_the_remedy() {
     for (store, options, message) in [
         (&redis, "-s", "no shared locks; use ?strategy=fair"),
         (&format!("{redis}?strategy=reentrant"), "--permits 2", "no permits; use ?strategy=fair"),
+        (&format!("{redis}?min-replicas=1"), "--permits 2", "no Redis lock with ?min-replicas"),
         (&redlock, "--permits 2", "no permits; use Redis with ?strategy=fair, PostgreSQL"),
         (&local, "-s", "no shared locks; use Redis"),
         (&fair, "--permits 0", "from 1 to 1000"),

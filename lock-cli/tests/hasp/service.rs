@@ -124,6 +124,13 @@ async fn a_service_learns_of_a_missing_permission_at_its_start() {
 }
 
 #[tokio::test]
+async fn another_cluster_than_the_url_names_is_refused() {
+    let etcd = quick_etcd().start().unwrap();
+    let error = patient(&format!("etcd://{}?cluster-id=abc", etcd.member(0).addr())).connect().await.unwrap_err();
+    assert!(error.to_string().contains("expected abc); correct the address or the member, or correct ?cluster-id"));
+}
+
+#[tokio::test]
 async fn secrets_add_the_password_to_the_user_and_the_ca_of_the_url() {
     let (own, directory) = (Certificates::new().unwrap(), TempFolder::new("hasp-service-").unwrap());
     let ca = directory.path().join("ca.crt");
@@ -167,8 +174,11 @@ async fn a_backend_names_the_option_for_the_prefix_in_a_url_of_hasp() {
     // These take such a URL, so they warn. No other test of this program has a subscriber.
     let (log, closed) = (tempfile::NamedTempFile::new().unwrap(), WrongAddress::closed().unwrap());
     tracing_subscriber::fmt().with_max_level(tracing::Level::WARN).with_writer(log.reopen().unwrap()).init();
-    lock_redis::Token::connect("redis+unix:///no/such/socket?prefix=jobs:").await.unwrap_err();
+    lock_redis::Token::connect("redis+unix:///no/such/socket?prefix=jobs:&batches=false&min-replicas=1")
+        .await
+        .unwrap_err();
     lock_postgres::Lease::connect(&format!("postgres://{closed}/db?prefix=jobs")).await.unwrap_err();
     let log = fs::read_to_string(log).unwrap();
     assert!(log.contains("the option `with_prefix`") && log.contains("`LeaseOptions::with_prefix`"), "{log}");
+    assert!(log.contains("`with_batches`") && log.contains("`with_min_replicas`"), "{log}");
 }

@@ -68,6 +68,18 @@ fn the_retention_limits_how_long_redis_remembers_a_name() {
 }
 
 #[test]
+fn a_lock_needs_the_replicas_that_the_url_asks_for() {
+    let server = RedisServer::start().unwrap();
+    for (query, expected) in [
+        ("?min-replicas=1", "0 of 1 had the lock within 1s"),
+        ("?strategy=reentrant&min-replicas=2&replica-timeout=5ms", "0 of 2 had the lock within 5ms"),
+    ] {
+        let message = fails(hold(&(server.url() + query)).arg("--no-wait"), UNAVAILABLE);
+        assert!(message.contains(expected), "{message}");
+    }
+}
+
+#[test]
 fn a_redis_cluster_is_reached_with_and_without_tls() {
     let cluster = RedisCluster::start().unwrap();
     cluster.set_automatic_failover(false).unwrap();
@@ -299,6 +311,15 @@ fn a_url_that_cannot_be_used_is_explained_in_one_sentence() {
         ("redis://a/1?db=3", "another in `db`"),
         ("redis://a?sslcert=a.crt", "begin it with rediss://"),
         ("redis://a/nine", "Invalid database number"),
+        ("redis://a?batches=no", "write false if a proxy"),
+        ("redis://a?min-replicas=0", "not a number above 0"),
+        ("redis://a?min-replicas=1&replica-timeout=0s", "`replica-timeout` is below 1 ms"),
+        ("redis://a?replica-timeout=1s", "no effect without `min-replicas`"),
+        ("redis://a?strategy=fair&min-replicas=1", "cannot wait for replicas"),
+        ("redlock:redis://a?min-replicas=1", "unknown parameter `min-replicas`"),
+        ("redis-cluster://a?batches=true", "has no batches"),
+        ("etcd://a?cluster-id=", "not the id of a cluster"),
+        ("etcd://a?cluster-id=0", "not the id of a cluster"),
         ("redis-cluster://a/1", "only the database 0"),
         ("redis-sentinel://a,b", "does not name the master"),
         ("redis-cluster://a?sentinel-password=hunter2", "unknown parameter `sentinel-password`"),

@@ -36,9 +36,10 @@ fn name(url: &str) -> std::result::Result<String, &'static str> {
         return Err("is empty; write it as http://host:2379, or https://host:2379 with TLS");
     }
     let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
-    if matches!(scheme, "etcd" | "etcds") || rest.contains("prefix=") || rest.contains("names=") {
+    if matches!(scheme, "etcd" | "etcds") || ["prefix=", "names=", "cluster-id="].iter().any(|name| rest.contains(name))
+    {
         return Err("is a URL of `hasp`; pass it to `lock_any::connect`, or write http://host:2379 and replace its \
-                    parameters by the options `with_prefix` and `with_names`");
+                    parameters by the options `with_prefix`, `with_names` and `with_cluster_id`");
     }
     if !matches!(scheme, "http" | "https") {
         return Err(

@@ -86,6 +86,8 @@ fn options_for(url: &str, honoured: &[&str]) -> Option<String> {
             "strategy" => "the type of that strategy, such as `Fair`",
             "db" => "the number as the path",
             "retention" => "the option `with_fence_outlives`",
+            "batches" => "the option `with_batches`",
+            "min-replicas" | "replica-timeout" => "the option `with_min_replicas`",
             "sslrootcert" | "sslcert" | "sslkey" => "the option `with_certificates`",
             _ => return None,
         };

@@ -10,21 +10,23 @@ use crate::store::{Limits, secrets};
 #[derive(Clone)]
 pub struct Access {
     pub limits: Limits,
+    batches: bool,
     files: Files,
     /// What the files contained at the start.
     certificates: Login,
 }
 
 impl Access {
-    pub(in crate::store) fn read(files: Files, is_tls: bool, limits: Limits) -> Result<Self, String> {
+    pub(in crate::store) fn read(files: Files, is_tls: bool, batches: bool, limits: Limits) -> Result<Self, String> {
         files.check_scheme(is_tls, "rediss")?;
-        Ok(Self { limits, certificates: secrets::read_certificates(&files)?, files })
+        Ok(Self { limits, batches, certificates: secrets::read_certificates(&files)?, files })
     }
 
     /// The connection options, with the certificates that were read at the start.
     pub fn options(&self) -> ConnectionOptions {
         let mut options = ConnectionOptions::new()
             .with_quick_start(self.limits.starts_quickly)
+            .with_batches(self.batches)
             .with_connect_limit(self.limits.connect);
         if let Some(limit) = self.limits.request {
             options = options.with_request_limit(limit);
