@@ -61,6 +61,9 @@ pub struct Url {
     parameters: Vec<(String, String)>,
     /// The names of the parameters that follow one with a password. They may be the rest of that password.
     after_password: Vec<String>,
+    /// Whether a parameter has set the user, and the password, even to an empty one.
+    pub(super) has_user_parameter: bool,
+    pub(super) has_password_parameter: bool,
 }
 
 impl Url {
@@ -170,6 +173,8 @@ impl Url {
             path: String::new(),
             parameters: Vec::new(),
             after_password: Vec::new(),
+            has_user_parameter: false,
+            has_password_parameter: false,
         }
     }
 
@@ -207,6 +212,8 @@ impl Url {
 
     /// Moves the user and the password from the parameters to their fields.
     fn take_login(&mut self) -> Result<(), String> {
+        self.has_user_parameter = USERS.iter().any(|name| self.has(name));
+        self.has_password_parameter = PASSWORDS.iter().any(|name| self.has(name));
         for name in USERS.into_iter().chain(PASSWORDS) {
             let Some(value) = self.take(name) else { continue };
             let field = if USERS.contains(&name) { &mut self.user } else { &mut self.password };

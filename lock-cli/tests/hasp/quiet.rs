@@ -2,7 +2,7 @@
 
 use std::process::Stdio;
 
-use lock_testkit::{PostgresServer, RedisServer};
+use lock_testkit::{PostgresServer, RedisNodes, RedisServer};
 
 use crate::program::{Running, hasp, outcome, run};
 use crate::servers::local_store;
@@ -25,6 +25,25 @@ fn what_endangers_a_lock_a_record_or_a_secret_is_printed() {
         let mut command = hasp(store, "run --quiet --at-least-once 1 --keep 1h");
         let ended = outcome(command.args([key, "-c", script]).env("PGPORT", "6432"));
         assert!(ended.messages.contains(says), "{key}: {ended:?}");
+    }
+}
+
+#[test]
+fn a_parameter_that_reaches_only_the_last_node_of_a_redlock_is_reported() {
+    let nodes = RedisNodes::start(2).unwrap();
+    for node in nodes.iter() {
+        node.command::<()>(&["ACL", "SETUSER", "app", "on", ">hunter2", "~*", "&*", "+@all"]).unwrap();
+    }
+    for (first, last, warnings) in [
+        ("", "?db=1", 1),
+        ("", "?username=app&password=hunter2", 2),
+        ("", "?db=0", 0),
+        ("/2", "?db=1", 0),
+        ("?db=0&user=&pass=", "?db=1&user=app&pass=hunter2", 0),
+    ] {
+        let ended = run(&format!("redlock:{}{first},{}{last}", nodes[0].url(), nodes[1].url()), "run -q k -- true");
+        assert_eq!((ended.code, ended.messages.matches("only to the last node").count()), (0, warnings), "{ended:?}");
+        assert!(!ended.messages.contains("hunter2"), "{ended:?}");
     }
 }
 
