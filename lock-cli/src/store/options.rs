@@ -48,6 +48,9 @@ rediss://, rediss-cluster://, rediss-sentinel://, etcds:// and zookeepers:// use
 ?prefix=&names=raw shares the locks of `etcdctl lock`, and ?naming=kazoo shares those of kazoo. On ZooKeeper, \
 ?acl=creator admits only clients with the same login.
 
+With ?min-replicas=1, a lock on Redis counts only when a replica has it, which may take ?replica-timeout=1s. On etcd, \
+?cluster-id=ID refuses any other cluster.
+
 In PostgreSQL, locks are rows of a table, which hasp creates on its first use. ?prefix=jobs changes its name to \
 jobs_lease, and ?schema=NAME its schema. Add ?pooler=true if PgBouncer is in front of the server.
 
