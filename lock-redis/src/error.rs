@@ -324,7 +324,11 @@ impl Cause {
             Self::Replicas(message) | Self::Undone(message) => Diagnosis::outage(
                 if let Self::Undone(_) = self { Effect::None } else { Effect::Unknown },
                 format!("too few replicas of {server} confirmed in time ({message})"),
-                "check that the replicas are up and connected to their master, or lower `min_replicas`",
+                Advice::about(
+                    Remedy::Replicas,
+                    "check that the replicas are up and connected to their master, or lower {`min_replicas` \
+                     (`min-replicas` in a URL)}",
+                ),
             ),
             Self::Master(message) => Diagnosis::outage(
                 Effect::None,

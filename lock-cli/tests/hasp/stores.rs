@@ -75,7 +75,7 @@ fn a_lock_needs_the_replicas_that_the_url_asks_for() {
         ("?strategy=reentrant&min-replicas=2&replica-timeout=5ms", "0 of 2 had the lock within 5ms"),
     ] {
         let message = fails(hold(&(server.url() + query)).arg("--no-wait"), UNAVAILABLE);
-        assert!(message.contains(expected), "{message}");
+        assert!(message.contains(expected) && message.contains("lower ?min-replicas"), "{message}");
     }
 }
 
