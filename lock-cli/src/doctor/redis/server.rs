@@ -258,7 +258,7 @@ impl Server {
                 )
             }
             _ => {
-                let meaning = "Redis does not wait for its replicas, so a failover may lose the last locks";
+                let meaning = "a replica may lag behind its master, so a failover may lose the last locks";
                 let finding = Finding::note("replication", found, meaning).unless("a failover loses it");
                 finding
                     .fix("if two holders do damage, check fencing tokens; etcd and ZooKeeper keep locks in a failover")
