@@ -59,6 +59,8 @@ pub(crate) async fn recovery(client: &Client) {
     }
     client.each_proxy(Proxy::heal);
     until_renewed(&*backend, &held).await;
+    // The late reply to an earlier renewal may have counted instead.
+    eventually("a new request is answered", async || backend.inspect(&held.claim.key).await.is_ok()).await;
 }
 
 pub(crate) async fn late_replies(client: &Client) {
@@ -83,7 +85,7 @@ pub(crate) async fn outage(client: &Client) {
     until_renewed(&*backend, &held).await;
 }
 
-/// The open connections stay with a server that refuses each request. New connections reach one that works.
+/// The open connections stay with a server that refuses each request for a lock. New connections reach one that works.
 pub(crate) async fn refusal(client: &Client) {
     let refusing = Vec::from_iter(client.proxies.iter().map(|proxy| client.store.proxy(proxy.server()).unwrap()));
     for (proxy, refusing) in client.proxies.iter().zip(&refusing) {
@@ -91,7 +93,8 @@ pub(crate) async fn refusal(client: &Client) {
     }
     let backend = client.connect(SHORT_REQUESTS).await;
     client.acquire(&*backend, "before").await;
-    let _refusals = Vec::from_iter(refusing.iter().map(|proxy| proxy.when(Request::any()).every_time().fail()));
+    let of_lock = Request::any().with_part(client.key("after"));
+    let _refusals = Vec::from_iter(refusing.iter().map(|proxy| proxy.when(of_lock.clone()).every_time().fail()));
     for (proxy, refusing) in client.proxies.iter().zip(&refusing) {
         proxy.set_server(refusing.server());
     }
