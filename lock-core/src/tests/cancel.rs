@@ -35,7 +35,9 @@ async fn assert_nothing_is_left(store: &Store, locks: &Locks, what: &str, awaits
 
 /// Runs `scenario` with every n until its future finishes before its n-th await.
 async fn at_every_await(what: &str, mut scenario: impl AsyncFnMut(&Store, &Locks, usize) -> bool) {
-    for awaits in 0..200 {
+    for awaits in 0..2_000 {
+        // The same pauses for each n, so that no await is skipped.
+        fastrand::seed(1);
         let store = Store::new().with_yields(3);
         let locks = locks(&store);
         let ended = scenario(&store, &locks, awaits).await;
@@ -105,7 +107,7 @@ async fn acquire_with_lost_replies() {
     at_every_await("acquire with lost replies", async |store, locks, awaits| {
         store.script("acquire", [Step::ReplyLost(ms(1)), Step::RequestLost(ms(1)), Step::Refused]);
         let lock = locks.lock("k").unwrap();
-        drop_at(lock.acquire(), awaits * 5).await
+        drop_at(lock.acquire(), awaits).await
     })
     .await;
 }
@@ -145,7 +147,7 @@ async fn release_with_lost_replies() {
     at_every_await("release with lost replies", async |store, locks, awaits| {
         store.script("release", [Step::RequestLost(ms(1)), Step::ReplyLost(ms(1))]);
         let guard = locks.lock("k").unwrap().acquire().await.unwrap();
-        drop_at(guard.release(), awaits * 5).await
+        drop_at(guard.release(), awaits).await
     })
     .await;
 }
