@@ -56,11 +56,13 @@ impl Actor {
         let until = clock.reading(plan.faults_end);
         for user in 0..own.users {
             let (locks, log, outcomes) = (locks.clone(), Arc::clone(&log), Arc::clone(outcomes));
+            let jobs = Arc::clone(&jobs);
             if let Some(hiccup) = plan.hiccup.clone() {
-                runtimes.spawn_user(user, Caller { locks, log, rng: rng.fork(), hiccup, outcomes, until }.run());
+                let rng = rng.fork();
+                runtimes.spawn_user(user, Caller { locks, log, jobs, rng, hiccup, outcomes, until }.run());
             } else {
                 // A shutdown wakes the waiters of several keys in an order that the seed does not determine.
-                let (jobs, uses_sets) = (Arc::clone(&jobs), own.shuts_down_after.is_none());
+                let uses_sets = own.shuts_down_after.is_none();
                 runtimes.spawn_user(user, User { locks, log, jobs, outcomes, ttl: plan.ttl, uses_sets, until }.run());
             }
         }
@@ -177,6 +179,7 @@ async fn shut_down(locks: Locks, log: Arc<HoldLog>, after: Duration) {
     log.note(|| "shuts down".to_owned());
     let answer = locks.shutdown().await;
     log.note(|| format!("has shut down: {answer:?}"));
+    log.entries().shutdown_result = Some((log.now(), answer));
 }
 
 fn duration(time: Nanos) -> Duration {

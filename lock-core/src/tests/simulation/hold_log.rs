@@ -1,9 +1,10 @@
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use lock_testkit::simulation::{MILLI, Nanos, nanos};
 
-use crate::{LockGuard, LockKey, Moment, Watch};
+use crate::{LockGuard, LockKey, Moment, Result, Watch};
 
 /// Records the holds, runs and notes of an actor's users, by the actor's clock.
 #[derive(Debug)]
@@ -18,7 +19,11 @@ pub(super) struct LogEntries {
     /// Start and end of each hold. A hold that is still running has no end.
     pub(super) holds: Vec<(Nanos, Option<Nanos>)>,
     pub(super) notes: Vec<(Nanos, String)>,
+    /// Until when a grant is needed, by its token.
+    pub(super) ends: BTreeMap<u64, Nanos>,
     pub(super) shut_down_at: Option<Nanos>,
+    /// When the shutdown has returned, and what.
+    pub(super) shutdown_result: Option<(Nanos, Result<()>)>,
     attempts: Vec<Arc<Attempt>>,
 }
 
@@ -33,6 +38,10 @@ impl HoldLog {
 
     pub(super) fn now(&self) -> Nanos {
         self.reading(Moment::now())
+    }
+
+    pub(super) fn is_shut_down(&self) -> bool {
+        self.entries().shut_down_at.is_some()
     }
 
     pub(super) fn note(&self, note: impl FnOnce() -> String) {

@@ -8,7 +8,7 @@
 //! - No term of an election and no run starts beside a job of its own process.
 //! - A run is recorded only if its body and all its jobs have finished.
 //! - The actors leave nothing behind.
-//! - With only one short fault, they also make [`progress`].
+//! - With only one short fault, they also make [`progress`], and no lock [`ends`] too early or too late.
 //! - A wait seldom times out while its lock stays free.
 //!
 //! The store is a model, so this finds no bugs in client libraries, sockets, scripts or parallel threads. It also
@@ -16,6 +16,7 @@
 
 mod actor;
 mod backend;
+mod ends;
 mod hold_log;
 mod jobs;
 mod plan;
@@ -65,6 +66,12 @@ fn there_are_never_two_holders_inside_their_leases_and_nothing_is_left_behind() 
 fn one_short_fault_changes_only_how_long_the_calls_take() {
     let simulation = Simulation::new(|seed, flaw, traced| World::new(seed, Plan::with_hiccup, flaw, traced).run());
     simulation.with_seeds(quick_or_full(150, 3_000)).assert_sound();
+}
+
+#[test]
+fn one_short_fault_ends_no_lock_too_early_or_too_late() {
+    let simulation = Simulation::new(|seed, flaw, traced| World::new(seed, Plan::with_ends, flaw, traced).run());
+    simulation.with_seeds(quick_or_full(100, 3_000)).assert_sound();
 }
 
 #[test]

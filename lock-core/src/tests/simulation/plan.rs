@@ -177,6 +177,19 @@ impl Plan {
         }
     }
 
+    /// A run with one fault, in which locks end in every way, and about half of the actors shut down.
+    pub(super) fn with_ends(rng: &mut Rng) -> Self {
+        let mut plan = Self::with_hiccup(rng);
+        let disturbance = rng.choice(Disturbance::OUTAGES).expect("there are outages");
+        let start = rng.i64(0..15_000 * MILLI);
+        plan.hiccup = Some(Hiccup { plot: Plot::Ends, disturbance, time: start..start + rng.i64(0..4_500 * MILLI) });
+        plan.design.outlives_client = rng.bool();
+        for actor in &mut plan.actors {
+            actor.shuts_down_after = rng.bool().then(|| Duration::from_millis(rng.u64(..20_000)));
+        }
+        Self { faults_end: 20_000 * MILLI, end: 300_000 * MILLI, ..plan }
+    }
+
     /// A run without a fault, in which one busy client steps back for mere listeners.
     pub(super) fn with_one_client(rng: &mut Rng) -> Self {
         let plan = Self::with_hiccup(rng);

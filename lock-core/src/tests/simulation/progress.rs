@@ -12,6 +12,7 @@ use futures_util::future::{try_join, try_join_all};
 use lock_testkit::simulation::{MILLI, Nanos};
 
 use super::hold_log::{HoldLog, WorkKind};
+use super::jobs::Jobs;
 use crate::tests::{ms, pass};
 use crate::{ErrorKind, Lease, Lock, LockGuard, Locks, Mode, Result};
 
@@ -31,6 +32,7 @@ pub(super) enum Plot {
     AtLeastOnce,
     Set,
     Hurry,
+    Ends,
 }
 
 impl Plot {
@@ -81,6 +83,7 @@ impl Outcomes {
 pub(super) struct Caller {
     pub(super) locks: Locks,
     pub(super) log: Arc<HoldLog>,
+    pub(super) jobs: Arc<Jobs>,
     pub(super) rng: Rng,
     pub(super) hiccup: Hiccup,
     pub(super) outcomes: Arc<Outcomes>,
@@ -90,7 +93,7 @@ pub(super) struct Caller {
 impl Caller {
     pub(super) async fn run(mut self) {
         let mut round = 0;
-        while self.log.now() < self.until {
+        while self.log.now() < self.until && !self.log.is_shut_down() {
             pass(ms(self.rng.u64(..200))).await;
             if let Err(error) = self.play(round).await {
                 self.outcomes.fail(format!("{:?}: {error}", self.hiccup));
@@ -105,6 +108,7 @@ impl Caller {
         match self.hiccup.plot {
             Plot::Modes => self.mix_modes(&lock).await,
             Plot::Hurry => self.hurry(&lock).await,
+            Plot::Ends => self.hold_and_end(lock).await,
             Plot::Elect => lock.elect(async |guard| self.work(guard).await).await,
             Plot::AtMostOnce => {
                 self.outcomes.add_runs(round, 0);

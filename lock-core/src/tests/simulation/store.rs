@@ -14,25 +14,32 @@ pub(super) struct Store {
     pub(super) clock: Clock,
     flaw: Option<Flaw>,
     entries: Vec<Entry>,
+    /// The entries that have expired or were released.
+    ended: Vec<Entry>,
     /// The key and the claim of each refusal since the last release of that key.
     waiters: BTreeSet<(usize, usize)>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Entry {
+pub(super) struct Entry {
+    pub(super) actor: usize,
     key: usize,
     claim: usize,
     mode: Mode,
     /// By the store's clock.
-    until: Nanos,
-    token: u64,
+    pub(super) until: Nanos,
+    pub(super) token: u64,
     /// When the newest request that has written it was sent.
     sent_at: Nanos,
+    /// Whether a delayed release has set its ttl.
+    pub(super) is_delayed: bool,
+    pub(super) is_released: bool,
 }
 
 /// A request to the store.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Request {
+    pub(super) actor: usize,
     pub(super) op: Op,
     /// The key and the claim, as numbers within this run.
     pub(super) key: usize,
@@ -80,15 +87,15 @@ pub(super) enum StoreReply {
 
 impl Store {
     pub(super) fn new(clock: Clock, flaw: Option<Flaw>) -> Self {
-        Self { clock, flaw, entries: Vec::new(), waiters: BTreeSet::new() }
+        Self { clock, flaw, entries: Vec::new(), ended: Vec::new(), waiters: BTreeSet::new() }
     }
 
     /// Applies a request at the world's time `at`.
     pub(super) fn apply(&mut self, at: Nanos, request: Request) -> StoreReply {
         let now = self.clock.reading(at);
         let until = now + nanos(request.ttl);
-        let Request { op, key, claim, mode, token, sent_at, .. } = request;
-        self.entries.retain(|entry| now < entry.until);
+        let Request { actor, op, key, claim, mode, token, sent_at, .. } = request;
+        self.ended.extend(self.entries.extract_if(.., |entry| entry.is_released || entry.until <= now));
         let holders = || self.entries.iter().filter(|entry| entry.key == key);
         let fits = holders().map(|entry| entry.mode).collect::<Predecessors>().admit(mode);
         let remaining = holders().map(|entry| Duration::from_nanos((entry.until - now).unsigned_abs())).min();
@@ -100,7 +107,9 @@ impl Store {
             (Op::Acquire, None) if fits => {
                 // The token shows a clock, so that fairness does not read the real one.
                 let token = at.unsigned_abs() / 1_000;
-                self.entries.push(Entry { key, claim, mode, until, token, sent_at });
+                let entry =
+                    Entry { actor, key, claim, mode, until, token, sent_at, is_delayed: false, is_released: false };
+                self.entries.push(entry);
                 self.waiters.remove(&(key, claim));
                 return StoreReply::Granted { token };
             }
@@ -114,10 +123,12 @@ impl Store {
                     || self.flaw == Some(Flaw::OvertakenRenewalShortens) && entry.sent_at < sent_at;
                 entry.until = if may_shorten { until } else { until.max(entry.until) };
                 entry.sent_at = entry.sent_at.max(sent_at);
+                entry.is_delayed |= op == Op::RenewLast;
                 return StoreReply::Granted { token: entry.token };
             }
-            (Op::Release | Op::Abandon, Some(_)) => {
-                self.entries.retain(|entry| entry.claim != claim);
+            (Op::Release | Op::Abandon, Some(entry)) => {
+                entry.until = now;
+                entry.is_released = true;
                 let before = self.waiters.len();
                 self.waiters.retain(|(wanted, _)| *wanted != key);
                 return StoreReply::Released { waiters: (before - self.waiters.len()) as u64 };
@@ -130,6 +141,11 @@ impl Store {
     /// Loses all data, like a Redis without persistence that restarts.
     pub(super) fn forget(&mut self) {
         self.entries.clear();
+    }
+
+    /// Every entry of the run, also those that have ended.
+    pub(super) fn history(&self) -> impl Iterator<Item = &Entry> {
+        self.ended.iter().chain(&self.entries)
     }
 
     /// Whether every lock is free at the world's time `at`.

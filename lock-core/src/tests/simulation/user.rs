@@ -31,7 +31,7 @@ pub(super) struct User {
 
 impl User {
     pub(super) async fn run(self) {
-        while self.log.now() < self.until && self.log.entries().shut_down_at.is_none() {
+        while self.log.now() < self.until && !self.log.is_shut_down() {
             // Without a pause the client is busy, and may step back.
             sleep(up_to(if fastrand::bool() { self.ttl / 2 } else { self.ttl / 200 })).await;
             // The future may be dropped at any `await`.

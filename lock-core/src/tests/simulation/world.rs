@@ -13,6 +13,7 @@ use tokio::sync::oneshot;
 use super::Flaw;
 use super::actor::Actor;
 use super::backend::Message;
+use super::ends::{judge_entry, judge_shutdown};
 use super::plan::{Plan, PlannedFault};
 use super::progress::{Disturbance, Outcomes};
 use super::store::{Op, Request, Store, StoreReply};
@@ -41,13 +42,11 @@ pub(super) struct World {
 enum Event {
     Fault(PlannedFault),
     Request {
-        actor: usize,
         request: Request,
         /// `None` for a duplicate, whose answer is ignored.
         reply: Option<oneshot::Sender<StoreReply>>,
     },
     Reply {
-        actor: usize,
         request: Request,
         answer: StoreReply,
         reply: oneshot::Sender<StoreReply>,
@@ -124,35 +123,35 @@ impl World {
         let claim = *self.claims.entry(message.claim).or_insert(next);
         let key = *self.keys.entry(message.key).or_insert(claim);
         let Message { op, mode, ttl, token, reply, .. } = message;
-        let request = Request { op, key, claim, mode, ttl, token, sent_at: now };
-        self.note(now, || format!("actor {actor} sends {request:?}"));
+        let request = Request { actor, op, key, claim, mode, ttl, token, sent_at: now };
+        self.note(now, || format!("sent: {request:?}"));
         if self.happens(now, self.plan.network.refused) {
             let delay = self.delay(actor, now);
-            self.schedule(now + delay, Event::Reply { actor, request, answer: StoreReply::Refused, reply });
+            self.schedule(now + delay, Event::Reply { request, answer: StoreReply::Refused, reply });
             return;
         }
         if self.happens(now, self.plan.network.doubled) {
             let delay = self.rng.i64(self.plan.network.long_delay.clone());
-            self.schedule(now + delay, Event::Request { actor, request, reply: None });
+            self.schedule(now + delay, Event::Request { request, reply: None });
         }
-        if self.passes(actor, now, request) {
+        if self.passes(now, request) {
             let delay = self.delay(actor, now);
-            self.schedule(now + delay, Event::Request { actor, request, reply: Some(reply) });
+            self.schedule(now + delay, Event::Request { request, reply: Some(reply) });
         }
     }
 
     fn handle(&mut self, at: Nanos, event: Event) {
         match event {
             Event::Fault(fault) => self.fault(at, fault),
-            Event::Request { actor, request, .. } if at < self.away => {
-                self.note(at, || format!("lost, because the store is unavailable: {request:?} of actor {actor}"));
+            Event::Request { request, .. } if at < self.away => {
+                self.note(at, || format!("lost, because the store is unavailable: {request:?}"));
             }
-            Event::Request { actor, request, reply } => {
+            Event::Request { request, reply } => {
                 let hiccup = self.plan.hiccup.as_ref().filter(|hiccup| hiccup.time.contains(&at));
                 let answer = match hiccup.map(|hiccup| (hiccup.disturbance, hiccup.time.end)) {
                     Some((Disturbance::Silence, _)) => return,
                     Some((Disturbance::PausedWrites, end)) if request.op != Op::Inspect => {
-                        return self.schedule(end, Event::Request { actor, request, reply });
+                        return self.schedule(end, Event::Request { request, reply });
                     }
                     Some((Disturbance::NoConnection, _)) => StoreReply::Refused,
                     Some((Disturbance::Full, _)) if request.op == Op::Acquire => StoreReply::Full,
@@ -162,20 +161,20 @@ impl World {
                     }
                     _ => self.store.apply(at, request),
                 };
-                self.note(at, || format!("store: {request:?} of actor {actor}: {answer:?}"));
+                self.note(at, || format!("store: {request:?}: {answer:?}"));
                 if let Some(reply) = reply
-                    && self.passes(actor, at, request)
+                    && self.passes(at, request)
                 {
-                    let delay =
-                        self.delay(actor, at) + if at < self.slow { nanos(self.plan.request_timeout) } else { 0 };
-                    self.schedule(at + delay, Event::Reply { actor, request, answer, reply });
+                    let delay = self.delay(request.actor, at)
+                        + if at < self.slow { nanos(self.plan.request_timeout) } else { 0 };
+                    self.schedule(at + delay, Event::Reply { request, answer, reply });
                 }
             }
-            Event::Reply { actor, request, answer, reply } => {
+            Event::Reply { request, answer, reply } => {
                 let late = reply.send(answer).is_err();
                 self.note(at, || {
                     let late = if late { ", too late" } else { "" };
-                    format!("actor {actor} gets the answer {answer:?} to {request:?}{late}")
+                    format!("received: the answer {answer:?} to {request:?}{late}")
                 });
             }
         }
@@ -197,14 +196,14 @@ impl World {
     }
 
     /// Whether a message arrives.
-    fn passes(&mut self, actor: usize, now: Nanos, request: Request) -> bool {
-        let blackouts = &self.plan.actors[actor].blackouts;
+    fn passes(&mut self, now: Nanos, request: Request) -> bool {
+        let blackouts = &self.plan.actors[request.actor].blackouts;
         let dark = blackouts.iter().any(|blackout| {
             blackout.time.contains(&now.min(self.plan.faults_end)) && (!blackout.of_renewals || request.op == Op::Renew)
         });
         let lost = dark || self.happens(now, self.plan.network.lost);
         if lost {
-            self.note(now, || format!("lost: {request:?} of actor {actor}, or its reply"));
+            self.note(now, || format!("lost: {request:?}, or its reply"));
         }
         !lost
     }
@@ -235,6 +234,12 @@ impl World {
         if !self.store.is_free(self.plan.end) {
             report.faults.push("the store still keeps the lock at the end".to_owned());
         }
+        if let Some(hiccup) = &self.plan.hiccup {
+            let logs: Vec<_> = self.actors.iter().map(|actor| actor.log.entries()).collect();
+            let entries = self.store.history();
+            report.faults.extend(entries.filter_map(|entry| judge_entry(entry, &logs[entry.actor], hiccup)));
+            report.faults.extend(logs.iter().filter_map(|log| judge_shutdown(log, hiccup)));
+        }
         let mut holds = Vec::new();
         for (holder, actor) in self.actors.into_iter().enumerate() {
             holds.extend(actor.end(&mut report).into_iter().map(|(from, until)| Hold { from, until, holder }));
@@ -257,9 +262,8 @@ impl Event {
                 | PlannedFault::Jump { actor, .. }
                 | PlannedFault::Stall { actor, .. }
                 | PlannedFault::EndRuntime { actor },
-            )
-            | Self::Request { actor, reply: Some(_), .. }
-            | Self::Reply { actor, .. } => *actor == number,
+            ) => *actor == number,
+            Self::Request { request, reply: Some(_) } | Self::Reply { request, .. } => request.actor == number,
             Self::Fault(_) | Self::Request { reply: None, .. } => false,
         }
     }
