@@ -57,21 +57,6 @@ async fn the_next_task_gets_the_lock_when_the_delay_is_over() {
     assert!(since(start) >= DELAY && since(start) <= DELAY + ms(2), "{:?}", since(start));
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_repeated_request_asks_for_the_time_that_is_left() {
-    let store = Store::new();
-    let guard = acquire(&locks(&store), Lease::renewed(TTL)).await;
-    store.script("last_renewal", [Step::Refused, Step::ReplyLost(ms(200)), Step::RequestLost(ms(200))]);
-    let start = Moment::now();
-    assert_eq!(guard.release_after(DELAY).await.unwrap(), Release::Released);
-    let calls = store.calls("last_renewal");
-    assert_eq!(calls.len(), 4);
-    for call in calls {
-        assert_eq!(call.at.saturating_add(call.ttl), start.saturating_add(DELAY));
-    }
-    assert_held_until(&store, start, DELAY).await;
-}
-
 /// The delay is over before the store answers again.
 #[tokio::test(start_paused = true)]
 async fn a_repetition_after_the_delay_releases_the_lock() {

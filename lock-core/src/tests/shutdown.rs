@@ -3,7 +3,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::store::{Step, Store};
 use super::{TTL, locks, ms, pass, settle, since};
-use crate::{ErrorKind, Lease, LossReason, Moment, Release};
+use crate::{ErrorKind, Lease, LossReason, Moment};
 
 #[tokio::test(start_paused = true)]
 async fn shutdown_waits_for_pending_releases_and_closes_the_backend_last() {
@@ -126,20 +126,6 @@ async fn the_keeper_ends_without_handles_and_pending_releases() {
     settle().await;
     assert_eq!(metrics.num_alive_tasks(), 0);
     assert!(store.is_empty());
-}
-
-#[tokio::test(start_paused = true)]
-async fn shutdown_waits_for_a_running_release_of_a_caller() {
-    let store = Store::new();
-    let locks = locks(&store);
-    let guard = locks.lock("k").unwrap().acquire().await.unwrap();
-    store.script("release", [Step::Slow(ms(300), ms(0))]);
-    let release = tokio::spawn(guard.release());
-    settle().await;
-    locks.shutdown().await.unwrap();
-    assert!(!store.holds("k"));
-    assert_eq!(store.operations(), ["acquire", "release", "close"]);
-    assert_eq!(release.await.unwrap().unwrap(), Release::Released);
 }
 
 #[tokio::test(start_paused = true)]

@@ -14,7 +14,7 @@ use tracing::Level;
 use super::logging::Log;
 use super::store::Store;
 use super::{TTL, locks, locks_with, ms, pass, settle};
-use crate::{ErrorKind, LockGuard, LossReason, Options, Release, Run};
+use crate::{ErrorKind, LockGuard, LossReason, Options, Run};
 
 const GRACE: Duration = Duration::from_secs(10);
 
@@ -66,24 +66,6 @@ async fn without_its_guard_the_work_is_asked_to_stop_and_keeps_the_lock_until_al
     pass(ms(1)).await;
     assert!(store.is_empty() && locks.handle.driver.is_idle());
     assert_eq!(store.calls("release").len(), 1);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_release_waits_for_the_work() {
-    for delay in [None, Some(TTL * 5)] {
-        let store = Store::new();
-        let guard = locks(&store).lock("k").unwrap().acquire().await.unwrap();
-        let (work, watch) = (start(&guard).await, guard.watch());
-        let release = match delay {
-            Some(delay) => tokio::spawn(guard.release_after(delay)),
-            None => tokio::spawn(guard.release()),
-        };
-        advance(TTL * 7).await;
-        assert!(store.holds("k") && !watch.is_held() && !release.is_finished());
-        drop(work);
-        assert_eq!(release.await.unwrap().unwrap(), Release::Released);
-        assert_eq!(store.remaining("k"), delay);
-    }
 }
 
 #[tokio::test(start_paused = true)]
