@@ -138,7 +138,7 @@ impl AcquireOptions {
         keys: &[LockKey],
         waiter: Waiter<'_>,
     ) -> Result<LockSetGuard, Failure> {
-        let mode = self.mode.on(&client.store, &**client.locks.backend())?;
+        let mode = self.mode.on(&**client.locks.backend(), client.has_min_replicas())?;
         let modes = iter::once(mode).chain(iter::repeat(Mode::Exclusive));
         let limit = if self.no_wait { Some(Duration::ZERO) } else { self.wait.or(self.timeout) };
         let waits = limit != Some(Duration::ZERO);

@@ -2,7 +2,6 @@
 
 use clap::Args;
 use lock_any::input;
-use lock_any::store::Kind;
 use lock_core::Mode;
 use lock_core::backend::Backend;
 
@@ -20,14 +19,14 @@ pub(crate) struct ModeOptions {
 
 impl ModeOptions {
     /// Returns the mode. If the store does not support the mode, the error says what to do instead.
-    pub(crate) fn on(&self, store: &Kind, backend: &dyn Backend) -> Result<Mode, Failure> {
+    pub(crate) fn on(&self, backend: &dyn Backend, has_min_replicas: bool) -> Result<Mode, Failure> {
         let mode = if self.shared { Mode::Shared } else { self.permits.unwrap_or_default() };
         if mode.is_exclusive() || backend.supports(mode) {
             return Ok(mode);
         }
         let name = backend.name();
         let remedy = match name {
-            _ if has_min_replicas(store) => {
+            _ if has_min_replicas => {
                 "no Redis lock with ?min-replicas has them, so use PostgreSQL, etcd or ZooKeeper, or remove it and \
                  use ?strategy=fair, for all clients of the key"
             }
@@ -42,14 +41,6 @@ impl ModeOptions {
         };
         let lacked = if self.shared { "shared locks" } else { "permits" };
         Err(Failure::usage(format!("this store ({name}) has no {lacked}; {remedy}")))
-    }
-}
-
-fn has_min_replicas(store: &Kind) -> bool {
-    match store {
-        #[cfg(feature = "redis")]
-        Kind::Redis(redis) => redis.has_min_replicas(),
-        _ => false,
     }
 }
 

@@ -23,7 +23,7 @@ pub(crate) struct Client {
     /// A waiter replaces them when it disconnects. Keep no clone or lock across an acquisition, because that would keep
     /// the old connections open.
     pub(crate) locks: Locks,
-    pub(super) store: Kind,
+    store: Kind,
     options: Options,
 }
 
@@ -31,6 +31,15 @@ impl Client {
     /// `backend` is a connection to `store`.
     pub(super) fn new(store: Kind, backend: Arc<dyn Backend>, options: Options) -> Self {
         Self { locks: Locks::with_options(backend, options.clone()), store, options }
+    }
+
+    /// Whether a grant waits for replicas.
+    pub(super) fn has_min_replicas(&self) -> bool {
+        match &self.store {
+            #[cfg(feature = "redis")]
+            Kind::Redis(redis) => redis.has_min_replicas(),
+            _ => false,
+        }
     }
 
     /// The name by which other clients know this one.

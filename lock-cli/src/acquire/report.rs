@@ -20,6 +20,8 @@ pub(super) struct Report {
     keys: Vec<LockKey>,
     /// The label of the waiter.
     label: String,
+    /// Whether the store shows the waiter's own grant while that waits for replicas.
+    has_min_replicas: bool,
     /// The first holder of each key that the waiter has seen.
     first_seen: HashMap<LockKey, Inspection>,
     next_check: Instant,
@@ -34,8 +36,15 @@ struct Printed {
 
 impl Report {
     /// `keys` are in the order in which a set acquires them.
-    pub(super) fn new(keys: Vec<LockKey>, label: &str) -> Self {
-        Self { keys, label: label.to_owned(), first_seen: HashMap::new(), next_check: Instant::now(), printed: None }
+    pub(super) fn new(keys: Vec<LockKey>, label: &str, has_min_replicas: bool) -> Self {
+        Self {
+            keys,
+            label: label.to_owned(),
+            has_min_replicas,
+            first_seen: HashMap::new(),
+            next_check: Instant::now(),
+            printed: None,
+        }
     }
 
     /// Says which client holds the lock, if that has changed or a minute has passed.
@@ -81,8 +90,8 @@ impl Report {
             !holder::is_group(found) && found.label.as_deref().is_some_and(|other| other != self.label)
         };
         match (held.iter().find(|(_, found)| is_other(found)), &held[..]) {
-            // This is the waiter's own grant, which may still wait for replicas.
-            (None, [(_, found)]) if !holder::is_group(found) && found.label.as_ref() == Some(&self.label) => None,
+            // Elsewhere this is another holder, because containers can have the same host name and process id.
+            (None, [(_, found)]) if self.has_min_replicas && found.label.as_ref() == Some(&self.label) => None,
             (Some((key, found)), _) | (None, [(key, found)]) => {
                 Some(format!("waiting for `{key}`, held by {}", holder::name(found)))
             }
@@ -90,6 +99,23 @@ impl Report {
                 Some(format!("waiting for one of the locks from `{first}` to `{last}`"))
             }
             (None, []) => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use lock_core::{Locks, Options};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_holder_with_the_waiters_label_is_named_unless_grants_wait_for_replicas() {
+        let locks = Locks::with_options(lock_memory::Memory::new(), Options::new().with_label("same"));
+        let guard = locks.lock("a").unwrap().acquire().await.unwrap();
+        for has_min_replicas in [false, true] {
+            let mut report = Report::new(vec![guard.key().clone()], "same", has_min_replicas);
+            assert_eq!(report.describe(&**locks.backend()).await.is_none(), has_min_replicas);
         }
     }
 }

@@ -71,7 +71,8 @@ impl<'a> Wait<'a> {
         let may_poll = client.may_disconnect() && locks[0].mode.is_exclusive() && !is_standby;
         let (wake_up, keep) = (client.locks.backend().guarantees().wake_up, schedule.map(|schedule| schedule.keep));
         let policy = may_poll.then(|| PollPolicy::new(wake_up, keep, max_wait).until(latest_start));
-        let report = Report::new(locks.iter().map(|lock| lock.key.clone()).collect(), client.label());
+        let keys = locks.iter().map(|lock| lock.key.clone()).collect();
+        let report = Report::new(keys, client.label(), client.has_min_replicas());
         Self { locks, max_wait, schedule, is_standby, policy, report }
     }
 
