@@ -8,7 +8,7 @@ use std::time::Duration;
 use lock_core::backend::{Backend, Grant, async_trait};
 use lock_core::{Error, ErrorKind, Login, Result, Secrets};
 use lock_testkit::fault::Proxy;
-use lock_testkit::support::{acquire_with_retries, eventually, renewed_claim};
+use lock_testkit::support::{eventually, renewed_claim, soon};
 use tokio::runtime::{Builder, Runtime};
 
 /// The beginning of each password. No error may contain it.
@@ -44,6 +44,11 @@ pub(crate) trait Store: Sync {
     fn names_server_of_request(&self) -> bool {
         true
     }
+
+    /// Whether a client accepts a server's refusals for a whole request timeout.
+    fn is_slow_to_leave(&self) -> bool {
+        false
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -75,7 +80,6 @@ pub(crate) struct Client {
 impl Client {
     pub(crate) fn new(store: &'static dyn Store, user: String) -> Self {
         let proxies = store.servers().into_iter().map(|server| Proxy::start_opaque(server).unwrap()).collect();
-        runtime().block_on(store.set_password(&user, PASSWORD));
         let file = Secrets::new(Login::new().with_user(&user).with_password(PASSWORD));
         Self { store, user, proxies, file }
     }
@@ -93,19 +97,19 @@ impl Client {
         self.store.connect(self, timeouts).await
     }
 
-    /// Tries again after an outage, because a busy machine may exceed a short timeout.
     pub(crate) async fn connect(&self, timeouts: Timeouts) -> Arc<dyn Backend> {
-        let mut backend = None;
-        eventually("the client connects", async || {
-            backend = self.try_connect(timeouts).await.inspect_err(assert_outage).ok();
-            backend.is_some()
-        })
-        .await;
-        backend.unwrap()
+        after_outages("the client connects", async || self.try_connect(timeouts).await).await
     }
 
+    /// Each try has its own key, because a naive lock cannot find its grant after a timeout.
     pub(crate) async fn acquire(&self, backend: &dyn Backend, name: &str) -> Grant {
-        acquire_with_retries(backend, &renewed_claim(&self.key(name), LONG)).await
+        let mut tries = 0;
+        after_outages("a lock is acquired", async || {
+            tries += 1;
+            let claim = renewed_claim(&self.key(&format!("{name}-{tries}")), LONG);
+            Ok(backend.try_acquire(&claim).await?.expect("the key is new"))
+        })
+        .await
     }
 
     pub(crate) fn key(&self, name: &str) -> String {
@@ -118,6 +122,17 @@ impl Client {
         assert_outage(error);
         assert_explained(error, if self.store.names_server_of_request() { HOST } else { "" });
     }
+}
+
+/// Repeats a call until it succeeds, because a busy machine may exceed a short timeout.
+pub(crate) async fn after_outages<T>(what: &str, mut call: impl AsyncFnMut() -> Result<T>) -> T {
+    let mut value = None;
+    eventually(what, async || {
+        value = soon(call()).await.inspect_err(assert_outage).ok();
+        value.is_some()
+    })
+    .await;
+    value.unwrap()
 }
 
 /// Checks that an error names `server`, gives advice, and shows no password.

@@ -8,30 +8,33 @@ use lock_core::backend::{Backend, async_trait};
 use lock_etcd::{Etcd, EtcdOptions};
 use lock_testkit::EtcdCluster;
 use lock_testkit::fault::Proxy;
+use serde_json::json;
 
-use crate::client::{Client, Store, Timeouts, Way, runtime};
+use crate::client::{Client, Store, Timeouts, Way};
 
-pub(crate) const WAYS: &[Way] =
-    &[Way { name: "etcd::one", store: &Endpoints(1) }, Way { name: "etcd::three", store: &Endpoints(3) }];
+pub(crate) const WAYS: &[Way] = &[Way { name: "etcd::one", store: &ONE }, Way { name: "etcd::three", store: &THREE }];
 
-static CLUSTER: LazyLock<EtcdCluster> = LazyLock::new(|| {
+static ONE: Endpoints = Endpoints { count: 1, cluster: LazyLock::new(start) };
+static THREE: Endpoints = Endpoints { count: 3, cluster: LazyLock::new(start) };
+
+/// Endpoints that all lead to one member.
+struct Endpoints {
+    count: usize,
+    cluster: LazyLock<EtcdCluster>,
+}
+
+fn start() -> EtcdCluster {
     let cluster = EtcdCluster::builder().quick().flag("bcrypt-cost", "4").start().unwrap();
-    runtime().block_on(async {
-        let mut admin = etcd_client::Client::connect(cluster.urls(), None).await.unwrap();
-        admin.user_add("root", "root", None).await.unwrap();
-        admin.user_grant_role("root", "root").await.unwrap();
-        admin.auth_enable().await.unwrap();
-    });
+    cluster.call("/v3/auth/user/add", &json!({ "name": "root", "password": "root" })).unwrap();
+    cluster.call("/v3/auth/user/grant", &json!({ "user": "root", "role": "root" })).unwrap();
+    cluster.call("/v3/auth/enable", &json!({})).unwrap();
     cluster
-});
-
-/// So many endpoints, which all lead to one member.
-struct Endpoints(usize);
+}
 
 #[async_trait]
 impl Store for Endpoints {
     fn servers(&self) -> Vec<SocketAddr> {
-        vec![CLUSTER.member(0).addr(); self.0]
+        vec![self.cluster.member(0).addr(); self.count]
     }
 
     fn proxy(&self, server: SocketAddr) -> io::Result<Proxy> {
@@ -40,7 +43,7 @@ impl Store for Endpoints {
 
     async fn set_password(&self, user: &str, password: &str) {
         let root = ConnectOptions::new().with_user("root", "root");
-        let mut root = etcd_client::Client::connect(CLUSTER.urls(), Some(root)).await.unwrap();
+        let mut root = etcd_client::Client::connect(self.cluster.urls(), Some(root)).await.unwrap();
         if root.user_change_password(user, password).await.is_err() {
             root.user_add(user, password, None).await.unwrap();
             root.user_grant_role(user, "root").await.unwrap();

@@ -16,12 +16,13 @@ mod rules;
 #[cfg(feature = "zookeeper")]
 mod zookeeper;
 
+use std::sync::{Arc, LazyLock};
 use std::thread;
 
 use libtest_mimic::{Arguments, Trial};
 use lock_testkit::tier::is_full;
 
-use self::client::{Client, Way, runtime};
+use self::client::{Client, PASSWORD, Way, runtime};
 
 struct Rule {
     name: &'static str,
@@ -119,30 +120,39 @@ const WAYS: &[&[Way]] = &[
 ];
 
 fn main() {
-    let mut trials = Vec::new();
-    for way in WAYS.iter().copied().flatten() {
-        for rule in RULES {
-            let user = format!("user_{}", trials.len());
-            let test = move || (rule.test)(&Client::new(way.store, user));
-            let exception = rule.exceptions.iter().find(|(name, _why)| *name == way.name);
-            let trial = match exception {
-                None => Trial::test(format!("{}::{}", way.name, rule.name), move || {
-                    test();
-                    Ok(())
-                }),
-                Some((_, why)) => Trial::test(format!("{}::full::not_{}", way.name, rule.name), move || {
-                    thread::spawn(test).join().expect_err(&format!("this exception no longer holds: {why}"));
-                    Ok(())
-                }),
-            };
-            // Most exceptions show only after the test's own timeout, which is a minute.
-            if exception.is_none() || is_full() {
-                trials.push(trial);
-            }
-        }
-    }
     let mut arguments = Arguments::from_args();
     // The tests mostly wait for timeouts.
     arguments.test_threads.get_or_insert(32);
-    libtest_mimic::run(&arguments, trials).exit();
+    libtest_mimic::run(&arguments, WAYS.iter().copied().flatten().flat_map(trials).collect()).exit();
+}
+
+fn trials(way: &'static Way) -> impl Iterator<Item = Trial> {
+    let user = |number| format!("{}_{number}", way.name.replace("::", "_"));
+    // All users exist before the first test, because each new user of etcd makes the others' tokens outdated.
+    let users = Arc::new(LazyLock::new(move || {
+        // A server may need a runtime of its own to start.
+        let _started = way.store.servers();
+        (0..RULES.len()).for_each(|number| runtime().block_on(way.store.set_password(&user(number), PASSWORD)));
+    }));
+    RULES.iter().enumerate().filter_map(move |(number, rule)| {
+        let users = Arc::clone(&users);
+        let client = move || {
+            LazyLock::force(&users);
+            Client::new(way.store, user(number))
+        };
+        match rule.exceptions.iter().find(|(name, _why)| *name == way.name) {
+            None => Some(Trial::test(format!("{}::{}", way.name, rule.name), move || {
+                (rule.test)(&client());
+                Ok(())
+            })),
+            // Most exceptions show only after the test's own timeout, which is a minute.
+            Some(_) if !is_full() => None,
+            Some((_, why)) => Some(Trial::test(format!("{}::full::not_{}", way.name, rule.name), move || {
+                let client = client();
+                let test = thread::spawn(move || (rule.test)(&client));
+                test.join().expect_err(&format!("this exception no longer holds: {why}"));
+                Ok(())
+            })),
+        }
+    })
 }

@@ -7,10 +7,10 @@ use futures_util::{FutureExt, TryFutureExt};
 use lock_core::backend::{Backend, Grant, Renew, Stop};
 use lock_core::{Effect, ErrorKind, Release, Result};
 use lock_testkit::fault::{Direction, Proxy, Request, WrongAddress};
-use lock_testkit::support::{TEST_LIMIT, acquire, eventually, renewed_claim, soon};
+use lock_testkit::support::{TEST_LIMIT, acquire, acquire_with_retries, renewed_claim, soon};
 use tokio::time::sleep;
 
-use crate::client::{Client, HOST, LONG, PASSWORD, Timeouts, assert_explained, assert_outage, runtime};
+use crate::client::{Client, HOST, LONG, PASSWORD, Timeouts, after_outages, assert_explained, assert_outage, runtime};
 
 const SHORT: Duration = Duration::from_millis(400);
 
@@ -60,7 +60,7 @@ pub(crate) async fn recovery(client: &Client) {
     client.each_proxy(Proxy::heal);
     until_renewed(&*backend, &held).await;
     // The late reply to an earlier renewal may have counted instead.
-    eventually("a new request is answered", async || backend.inspect(&held.claim.key).await.is_ok()).await;
+    after_outages("a new request is answered", async || backend.inspect(&held.claim.key).await).await;
 }
 
 pub(crate) async fn late_replies(client: &Client) {
@@ -91,14 +91,17 @@ pub(crate) async fn refusal(client: &Client) {
     for (proxy, refusing) in client.proxies.iter().zip(&refusing) {
         proxy.set_server(refusing.addr());
     }
-    let backend = client.connect(SHORT_REQUESTS).await;
-    client.acquire(&*backend, "before").await;
-    let of_lock = Request::any().with_part(client.key("after"));
+    // A request that times out would lead to a new connection, too.
+    let backend = client.connect(if client.store.is_slow_to_leave() { SHORT_REQUESTS } else { PATIENT }).await;
+    let first = client.acquire(&*backend, "a").await;
+    let _released = after_outages("the lock is released", async || backend.release(&first).await).await;
+    let key = first.claim.key.as_str();
+    let of_lock = Request::any().with_part(key);
     let _refusals = Vec::from_iter(refusing.iter().map(|proxy| proxy.when(of_lock.clone()).every_time().fail()));
     for (proxy, refusing) in client.proxies.iter().zip(&refusing) {
         proxy.set_server(refusing.server());
     }
-    client.acquire(&*backend, "after").await;
+    acquire_with_retries(&*backend, &renewed_claim(key, LONG)).await;
 }
 
 pub(crate) async fn new_secrets(client: &Client) {
@@ -168,8 +171,7 @@ async fn renew(backend: &dyn Backend, held: &Grant) -> Result<()> {
 }
 
 async fn until_renewed(backend: &dyn Backend, held: &Grant) {
-    eventually("the lock is renewed", async || soon(renew(backend, held)).await.inspect_err(assert_outage).is_ok())
-        .await;
+    after_outages("the lock is renewed", async || renew(backend, held).await).await;
 }
 
 async fn assert_each_call_fails(client: &Client, backend: &dyn Backend, fault: fn(&Proxy)) {

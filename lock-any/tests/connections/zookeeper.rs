@@ -38,4 +38,8 @@ impl Store for OneServer {
         }
         Ok(Arc::new(ZooKeeper::connect_with(&client.proxies[0].addr().to_string(), options).await?))
     }
+
+    fn is_slow_to_leave(&self) -> bool {
+        true
+    }
 }

@@ -13,6 +13,26 @@ use lock_testkit::support::{Waiter, acquire_with_retries, eventually, renewed_cl
 use crate::fixture::{SHORT_TIMEOUT, admin, one, patient, renew, secs, url};
 
 #[tokio::test]
+async fn a_slow_check_of_the_password_is_not_started_again() {
+    let cluster = with_users().await;
+    let play = async |count| {
+        let proxies = proxies(&cluster, count);
+        let logins: Vec<_> = proxies.iter().map(|proxy| proxy.when(login()).every_time().hold_reply()).collect();
+        let slow = async {
+            logins[0].seen().await;
+            tokio::time::sleep(SHORT_TIMEOUT + SHORT_TIMEOUT / 4).await;
+            for login in &logins {
+                login.release();
+            }
+        };
+        let (etcd, ()) = tokio::join!(connect(&proxies), slow);
+        etcd.unwrap();
+        assert!(proxies.iter().all(|proxy| proxy.count("Authenticate") <= 1), "a login was started again");
+    };
+    tokio::join!(play(1), play(3));
+}
+
+#[tokio::test]
 async fn a_token_is_replaced_on_its_connection_even_after_the_request_has_given_up() {
     let cluster = with_users().await;
     let proxies = proxies(&cluster, 1);

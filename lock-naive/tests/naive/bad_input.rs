@@ -25,15 +25,8 @@ async fn an_invalid_url_is_invalid_input() {
 }
 
 #[tokio::test]
-async fn a_wrong_password_is_rejected_and_passwords_are_never_printed() {
+async fn a_missing_password_is_rejected_and_passwords_are_never_printed() {
     let server = RedisServer::builder().password("open-sesame").start().unwrap();
-
-    let wrong = format!("redis://:secret@{}", server.addr());
-    let error = BlindDelete::connect(&wrong).await.unwrap_err();
-    assert_eq!((error.kind(), error.effect()), (ErrorKind::Rejected, Effect::None), "{error}");
-    assert!(error.to_string().contains("check user and password"), "{error}");
-    assert!(!format!("{error} {error:?}").contains("secret"), "{error:?}");
-
     // Without a password, the server refuses the first command. That may be the client crate's own, or our first
     // request.
     let error = match BlindDelete::connect_with(&format!("redis://{}", server.addr()), long_timeout()).await {

@@ -26,14 +26,8 @@ async fn an_unknown_scheme_is_refused_with_the_valid_ones() {
 }
 
 #[tokio::test]
-async fn a_wrong_password_is_rejected_and_never_shown() {
+async fn a_missing_password_is_rejected() {
     let server = RedisServer::builder().password("right").start().unwrap();
-    let url = |password: &str| format!("redis://:{password}@{}", server.addr());
-    let error = token_at(&url("hunter2")).await.unwrap_err();
-    assert_eq!(error.kind(), ErrorKind::Rejected, "{error}");
-    assert!(error.to_string().contains("check user and password"), "{error}");
-    assert!(!format!("{error:?}{error}").contains("hunter2"));
-
     let error = token_at(&format!("redis://{}", server.addr())).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Rejected, "{error}");
     assert!(error.to_string().contains("NOAUTH"), "{error}");

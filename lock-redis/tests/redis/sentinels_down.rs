@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use lock_core::ErrorKind;
 use lock_core::backend::{Backend, Grant, Renew};
 use lock_redis::{Connection, ConnectionOptions, Token, TokenOptions};
-use lock_testkit::fault::{Proxy, Request};
+use lock_testkit::fault::Proxy;
 use lock_testkit::support::{acquire_with_retries, eventually, fixed_claim, soon};
 use lock_testkit::{RedisSentinel, RedisServer};
 
@@ -114,20 +114,6 @@ async fn the_client_stays_with_its_master_until_the_sentinels_name_another() {
     holders[0].sentinels.iter().for_each(shut);
     other.kill().unwrap();
     holders[0].assert_does_not_reconnect().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stalled_connection_is_used_again_if_the_master_accepts_no_new_one() {
-    let redis = start_sentinel();
-    let holder = Holder::new(&redis, "a", ConnectionOptions::new().with_request_limit(LIMIT)).await;
-    holder.sentinels.iter().for_each(shut);
-    holder.master.refuse_connections();
-    let stalled = holder.master.when(Request::any()).every_time().hold_request();
-    for _ in 0..2 {
-        assert!(!holder.renews().await);
-    }
-    stalled.release();
-    holder.assert_stays().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
