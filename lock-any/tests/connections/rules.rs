@@ -93,15 +93,16 @@ pub(crate) async fn refusal(client: &Client) {
     }
     // A request that times out would lead to a new connection, too.
     let backend = client.connect(if client.store.is_slow_to_leave() { SHORT_REQUESTS } else { PATIENT }).await;
-    let first = client.acquire(&*backend, "a").await;
-    let _released = after_outages("the lock is released", async || backend.release(&first).await).await;
-    let key = first.claim.key.as_str();
-    let of_lock = Request::any().with_part(key);
-    let _refusals = Vec::from_iter(refusing.iter().map(|proxy| proxy.when(of_lock.clone()).every_time().fail()));
+    client.acquire(&*backend, "before").await;
+    let claim = renewed_claim(&client.key("after"), LONG);
+    after_outages("the lock's server is connected", async || backend.inspect(&claim.key).await).await;
+    let of_lock = Request::any().with_part(claim.key.as_str());
+    let refusals = Vec::from_iter(refusing.iter().map(|proxy| proxy.when(of_lock.clone()).every_time().fail()));
     for (proxy, refusing) in client.proxies.iter().zip(&refusing) {
         proxy.set_server(refusing.server());
     }
-    acquire_with_retries(&*backend, &renewed_claim(key, LONG)).await;
+    acquire_with_retries(&*backend, &claim).await;
+    assert!(client.store.is_slow_to_leave() || refusals.iter().any(|refusal| refusal.times_seen() > 0));
 }
 
 pub(crate) async fn new_secrets(client: &Client) {
