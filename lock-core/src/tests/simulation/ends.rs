@@ -58,7 +58,11 @@ impl Caller {
         let answer = if !delay.is_zero() {
             guard.release_after(delay).await
         } else if fastrand::bool() {
-            guard.release().await
+            let answer = guard.release().await;
+            if matches!(answer, Ok(Release::Released)) && self.log.now() < job_end {
+                self.outcomes.fail(format!("a release returns at {}, before its job", show(self.log.now())));
+            }
+            answer
         } else {
             drop(guard);
             Ok(Release::Released)
