@@ -10,6 +10,7 @@
 //! | [`EtcdCluster`] | a private etcd with one or more members |
 //! | [`PostgresServer`] | a private `PostgreSQL`, also as a replica |
 //! | [`PgBouncer`] | a private connection pooler in front of a `PostgresServer` |
+//! | [`MySqlServer`] | a private `MariaDB` or `MySQL` |
 //! | [`ZooKeeperEnsemble`] | a private ZooKeeper with one or more members |
 //! | [`fault::Proxy`] | holds, loses and delays selected messages of all these servers, and cuts connections |
 //! | [`fault::WrongAddress`] | an address without a store: a closed port, a silent server, or an HTTP or TLS server |
@@ -48,6 +49,7 @@ pub use self::server::certificates::Certificates;
 pub use self::server::etcd::{EtcdCluster, EtcdClusterBuilder, EtcdMember, EtcdSnapshot};
 #[cfg(feature = "tls")]
 pub use self::server::kubernetes::{ApiServer, KubernetesCluster, KubernetesClusterBuilder};
+pub use self::server::mysql::{MySqlServer, MySqlServerBuilder};
 pub use self::server::postgres::{PgBouncer, PgBouncerBuilder, PostgresServer, PostgresServerBuilder};
 pub use self::server::process::Process;
 pub use self::server::redis::{

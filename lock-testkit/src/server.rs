@@ -6,6 +6,7 @@ pub(crate) mod certificates;
 pub(crate) mod etcd;
 #[cfg(feature = "tls")]
 pub(crate) mod kubernetes;
+pub(crate) mod mysql;
 pub(crate) mod postgres;
 pub(crate) mod process;
 mod program;

@@ -9,5 +9,6 @@ mod replica;
 mod server;
 mod session;
 
+pub(super) use self::cluster::{Tls, finish};
 pub use self::pgbouncer::{PgBouncer, PgBouncerBuilder};
 pub use self::server::{PostgresServer, PostgresServerBuilder};

@@ -83,9 +83,9 @@ pub(super) fn require_passwords(directory: &Path) -> io::Result<()> {
 
 /// A certificate and its key, in PEM.
 #[derive(Clone)]
-pub(super) struct Tls {
-    pub(super) certificate: String,
-    pub(super) key: String,
+pub(crate) struct Tls {
+    pub(crate) certificate: String,
+    pub(crate) key: String,
 }
 
 impl Tls {
@@ -127,7 +127,7 @@ fn initialise(programs: &Programs, directory: &Path) -> io::Result<()> {
 }
 
 /// Runs a command until it ends. If it fails, the error has its output.
-pub(super) fn finish(command: &mut Command) -> io::Result<()> {
+pub(crate) fn finish(command: &mut Command) -> io::Result<()> {
     let output = command.stdout(Stdio::piped()).stderr(Stdio::piped()).output()?;
     if output.status.success() {
         return Ok(());
