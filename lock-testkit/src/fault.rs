@@ -35,10 +35,11 @@ use crate::port::Port;
 /// A TCP proxy in front of a server. It can hold, lose and delay messages, and cut connections.
 ///
 /// It parses the protocols of Redis ([`start`](Proxy::start)), etcd ([`start_etcd`](Proxy::start_etcd)), `ZooKeeper`
-/// ([`start_zookeeper`](Proxy::start_zookeeper)), `PostgreSQL` ([`start_postgres`](Proxy::start_postgres)) and
-/// Kubernetes ([`start_kubernetes`](Proxy::start_kubernetes)), so it can select requests by their arguments and match
-/// each reply to its request. For any other protocol use [`start_opaque`](Proxy::start_opaque). If the proxy cannot
-/// parse a message, its thread panics. That closes all its sockets, and dropping the proxy then panics too.
+/// ([`start_zookeeper`](Proxy::start_zookeeper)), `PostgreSQL` ([`start_postgres`](Proxy::start_postgres)), `MySQL`
+/// ([`start_mysql`](Proxy::start_mysql)) and Kubernetes ([`start_kubernetes`](Proxy::start_kubernetes)), so it can
+/// select requests by their arguments and match each reply to its request. For any other protocol use
+/// [`start_opaque`](Proxy::start_opaque). If the proxy cannot parse a message, its thread panics. That closes all its
+/// sockets, and dropping the proxy then panics too.
 ///
 /// It runs on its own thread, so it continues when a test blocks its runtime. Its port stays the same for as long as
 /// the proxy lives. Dropping the proxy closes every connection.
@@ -210,6 +211,23 @@ impl Proxy {
     /// ```
     pub fn start_postgres(server: SocketAddr) -> io::Result<Self> {
         Self::start_with(server, Kind::Postgres)
+    }
+
+    /// Starts a proxy in front of the `MySQL` or `MariaDB` at `server`.
+    ///
+    /// A request is one text query, which may have several statements. Its command is the text of a comment at the
+    /// start of the SQL, or else the first word of the SQL. The arguments are the SQL, and the value of each hex
+    /// literal in it: `X'6b6579'` is `key`. `connect` logs in, and its argument is the user. `ping` tests a connection.
+    /// There are no pushes.
+    ///
+    /// The proxy parses only the plain text protocol. It panics on TLS, on a prepared statement, and on a packet of
+    /// 16 MiB or more.
+    ///
+    /// # Errors
+    ///
+    /// If no port is free.
+    pub fn start_mysql(server: SocketAddr) -> io::Result<Self> {
+        Self::start_with(server, Kind::MySql)
     }
 
     /// Starts a proxy in front of an API server of Kubernetes that takes plain HTTP/1.1 at `server`.

@@ -2,6 +2,7 @@ mod etcd;
 mod http2;
 mod kind;
 mod kubernetes;
+mod mysql;
 mod opaque;
 mod postgres;
 #[cfg(test)]

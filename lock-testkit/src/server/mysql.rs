@@ -17,8 +17,8 @@ use super::{act, program};
 use crate::port::Port;
 use crate::{Process, TempFolder, system};
 
-/// A private `MariaDB` or `MySQL` server on 127.0.0.1, with a reserved port and a temporary directory. Dropping it kills
-/// the server and removes the directory. The same happens when this process is killed.
+/// A private `MariaDB` or `MySQL` server on 127.0.0.1, with a reserved port and a temporary directory. Dropping it
+/// kills the server and removes the directory. The same happens when this process is killed.
 ///
 /// The user `root` needs no password, and the database `hasp` exists. The server reports
 /// `innodb_flush_log_at_trx_commit=1`, but does not wait until data is on disk. So a power failure could lose data, but
@@ -88,8 +88,8 @@ impl MySqlServer {
         self.launch.program.is_mariadb
     }
 
-    /// Runs SQL over a new connection to the Unix socket, as `root` in the database `hasp`. Returns the rows of the last
-    /// statement with a result set. Each value is text; `None` is NULL.
+    /// Runs SQL over a new connection to the Unix socket, as `root` in the database `hasp`. Returns the rows of the
+    /// last statement with a result set. Each value is text; `None` is NULL.
     ///
     /// Several statements are separated by `;`. A transaction that they leave open is committed.
     ///
@@ -97,8 +97,8 @@ impl MySqlServer {
     ///
     /// # Errors
     ///
-    /// The server's error, such as `ERROR 1146: Table 'hasp.a' doesn't exist`; no reply within 10 s, for example because
-    /// the server is paused; SQL or a row of 16 MiB or more.
+    /// The server's error, such as `ERROR 1146: Table 'hasp.a' doesn't exist`; no reply within 10 s, for example
+    /// because the server is paused; SQL or a row of 16 MiB or more.
     pub fn query(&self, sql: &str) -> io::Result<Rows> {
         session::query(self.socket(), sql)
     }

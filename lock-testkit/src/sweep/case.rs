@@ -2,6 +2,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use super::plot::Plot;
+use crate::fault::Kind;
 
 /// A plot with its disturbances. As text, `extend,a/EVALSHA/1/late:2` is the plot `extend`, in which the first EVALSHA
 /// of client `a` arrives after step 2.
@@ -67,15 +68,18 @@ impl Position {
     }
 
     /// Whether this is a request that may acquire, renew, release or fence.
-    pub(super) fn is_essential(&self) -> bool {
+    pub(super) fn is_essential(&self, protocol: Kind) -> bool {
         const REDIS: &str = "CLIENT CLUSTER GET HELLO HGETALL HKEYS HSCAN MULTI PING PTTL PUBSUB SSUBSCRIBE SUBSCRIBE \
                              SUNSUBSCRIBE UNSUBSCRIBE UNWATCH WATCH ZRANGE";
         const ETCD: &str = "LeaseGrant LeaseTimeToLive Range Watch";
         const ZOOKEEPER: &str = "closeSession connect getChildren getData ping removeWatches sync";
         const POSTGRES: &str = "LISTEN Parse Sync UNLISTEN cancel connect hasp_inspect";
         const KUBERNETES: &str = "check get list watch";
+        const MYSQL: &str = "CREATE SELECT SET SHOW";
 
-        let others = [Self::PUSH, REDIS, ETCD, ZOOKEEPER, POSTGRES, KUBERNETES];
+        // In other protocols, SELECT and SET may acquire.
+        let mysql = if matches!(protocol, Kind::MySql) { MYSQL } else { Self::PUSH };
+        let others = [Self::PUSH, REDIS, ETCD, ZOOKEEPER, POSTGRES, KUBERNETES, mysql];
         !others.iter().flat_map(|list| list.split(' ')).any(|command| command == self.command)
     }
 }

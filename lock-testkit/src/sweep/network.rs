@@ -39,6 +39,7 @@ impl Network {
     pub(super) fn start(target: &dyn Target, case: &Case, scripts: &Scripts, timeline: &Timeline) -> io::Result<Self> {
         let kind = target.protocol().kind();
         let traffic = Traffic {
+            kind,
             timeline: timeline.clone(),
             step: None,
             messages: Vec::new(),
@@ -63,7 +64,9 @@ impl Network {
                         let has_begun = begun.fetch_or(is_here, Ordering::SeqCst);
                         match how {
                             Disturbance::Refused(_) => is_here && known.text(words).is_some(),
-                            Disturbance::Pause => is_here || has_begun && current.iter().any(Position::is_essential),
+                            Disturbance::Pause => {
+                                is_here || has_begun && current.iter().any(|at| at.is_essential(kind))
+                            }
                             Disturbance::Outage => is_here || has_begun,
                             _ => is_here,
                         }
@@ -252,6 +255,7 @@ impl Recorded {
 }
 
 struct Traffic {
+    kind: Kind,
     timeline: Timeline,
     step: Option<usize>,
     messages: Vec<Recorded>,
@@ -286,7 +290,7 @@ impl Traffic {
         self.timeline.note(client, format_args!("  {arrow} {server}  {position} {}", readable(words.get(1..)?, 8)));
         // Copied, because a slice would keep the whole receive buffer alive.
         let words = words.iter().map(|word| Bytes::copy_from_slice(word)).collect();
-        let is_essential = position.is_essential();
+        let is_essential = position.is_essential(self.kind);
         self.messages.push(Recorded { position: position.clone(), step, is_essential, words });
         let is_counted = |other: &&Recorded| other.position.client == client && other.is_essential;
         let mut positions = Vec::new();

@@ -110,6 +110,8 @@ pub enum Protocol {
     Other,
     /// Plain HTTP/1.1 to an API server of Kubernetes.
     Kubernetes,
+    /// The text protocol of `MySQL` and `MariaDB`.
+    MySql,
 }
 
 impl Protocol {
@@ -120,6 +122,7 @@ impl Protocol {
             Self::ZooKeeper => Kind::ZooKeeper,
             Self::Postgres => Kind::Postgres,
             Self::Kubernetes => Kind::Kubernetes,
+            Self::MySql => Kind::MySql,
             Self::Other => Kind::Turns,
         }
     }

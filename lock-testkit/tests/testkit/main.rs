@@ -5,6 +5,7 @@
 mod etcd_cluster;
 mod etcd_proxy;
 mod history;
+mod mysql;
 mod pgbouncer;
 mod postgres_proxy;
 mod postgres_server;

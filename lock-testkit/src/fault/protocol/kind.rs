@@ -1,6 +1,7 @@
 use super::Framing;
 use super::etcd::Etcd;
 use super::kubernetes::Kubernetes;
+use super::mysql::MySql;
 use super::opaque::Opaque;
 use super::postgres::Postgres;
 use super::resp::Resp;
@@ -17,6 +18,7 @@ pub(crate) enum Kind {
     ZooKeeper,
     Postgres,
     Kubernetes,
+    MySql,
 }
 
 impl Kind {
@@ -30,6 +32,7 @@ impl Kind {
             Self::ZooKeeper => Box::new(ZooKeeper::new()),
             Self::Postgres => Box::new(Postgres::new()),
             Self::Kubernetes => Box::new(Kubernetes::new()),
+            Self::MySql => Box::new(MySql::new()),
         }
     }
 }

@@ -236,7 +236,7 @@ fn next_message(messages: &mut Bytes) -> Option<(u8, Bytes)> {
 }
 
 /// Removes a text that ends with a zero byte.
-fn text(body: &mut Bytes) -> Option<Bytes> {
+pub(super) fn text(body: &mut Bytes) -> Option<Bytes> {
     let end = body.iter().position(|byte| *byte == 0)?;
     let text = body.split_to(end);
     body.advance(1);
@@ -257,7 +257,7 @@ fn values(mut body: Bytes) -> Option<Vec<Bytes>> {
 }
 
 /// The text of the first comment in the SQL, or else its first word.
-fn command(sql: &Bytes) -> Bytes {
+pub(super) fn command(sql: &Bytes) -> Bytes {
     let find = |from: usize, part: &[u8]| Some(from + sql[from..].windows(2).position(|window| window == part)?);
     let comment = find(0, b"/*").and_then(|start| Some(&sql[start + 2..find(start + 2, b"*/")?]));
     let word = || sql.trim_ascii().split(|byte| !byte.is_ascii_alphanumeric()).next().unwrap_or_default();

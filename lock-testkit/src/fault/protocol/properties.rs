@@ -1,4 +1,4 @@
-//! Properties of the splitters for RESP and HTTP/2.
+//! Properties of the splitters for RESP, HTTP/2 and `MySQL`.
 
 use std::iter;
 
@@ -9,6 +9,7 @@ use proptest::sample::{Index, select};
 use proptest::test_runner::RngSeed;
 
 use super::http2::{self, CONTINUATION, DATA, END_HEADERS, END_STREAM, HEADERS, PADDED, PREFACE, PRIORITY};
+use super::mysql::packet;
 use super::{Kind, Part};
 use crate::fault::flow::Direction::{self, ToClient, ToServer};
 
@@ -66,6 +67,24 @@ proptest! {
     ) {
         for (direction, stream) in [(ToServer, [PREFACE, &stream].concat()), (ToClient, stream)] {
             prop_assert_eq!(split(Kind::Etcd, direction, &stream, &cuts), split(Kind::Etcd, direction, &stream, &[]));
+        }
+    }
+
+    #[test]
+    fn mysql_replies_are_found_wherever_the_stream_is_cut(replies in mysql_replies(), cuts in cuts()) {
+        let (frames, error) = split(Kind::MySql, ToClient, &replies.concat(), &cuts);
+        prop_assert_eq!(error, None);
+        prop_assert_eq!(frames.into_iter().map(|(_, bytes, _)| bytes).collect::<Vec<_>>(), replies);
+    }
+
+    #[test]
+    fn damaged_mysql_gives_the_same_frames_wherever_it_is_cut(
+        requests in damaged(Just(mysql_requests()), MYSQL_DAMAGE),
+        replies in damaged(mysql_replies().prop_map(|replies| replies.concat()), MYSQL_DAMAGE),
+        cuts in cuts(),
+    ) {
+        for (direction, stream) in [(ToServer, requests), (ToClient, replies)] {
+            prop_assert_eq!(split(Kind::MySql, direction, &stream, &cuts), split(Kind::MySql, direction, &stream, &[]));
         }
     }
 }
@@ -132,6 +151,37 @@ const RESP_DAMAGE: &[&[u8]] = &[
 /// Types and flags of frames, and in HPACK a change of the table's size, an index and a length that are too large.
 const HTTP2_DAMAGE: &[&[u8]] =
     &[&[DATA], &[HEADERS], &[CONTINUATION], &[PADDED | PRIORITY | END_HEADERS], b"\x3f\xff", b"\xff\x7f", b"\xff"];
+
+/// Types of packets, the longest length, and parts of SQL.
+const MYSQL_DAMAGE: &[&[u8]] = &[b"\0", b"\xfe", b"\xff", b"\xff\xff\xff", b"X'", b"/*"];
+
+/// A login, a query and a ping.
+fn mysql_requests() -> Vec<u8> {
+    [packet(1, &[0; 34]), packet(3, b""), packet(0, b"\x03/* a */ DO X'6b'"), packet(0, b"\x0e")].concat()
+}
+
+/// The frames of a login, and replies with several results. Some rows start like an OK packet.
+fn mysql_replies() -> impl Strategy<Value = Vec<Vec<u8>>> {
+    let result = |status: u8| {
+        let ok = |kind: u8| vec![kind, 1, 0xfc, 8, 8, status, 0, 0, 0];
+        let eof = vec![0xfe, 8, 8, status, 0];
+        let columns = [b"\x01".to_vec(), b"\x03def".to_vec()];
+        let rows = [b"\0".to_vec(), b"\xfb".to_vec()];
+        let mut results = vec![
+            vec![ok(0)],
+            [&columns[..], &rows, &[ok(0xfe)]].concat(),
+            [&columns[..], std::slice::from_ref(&eof), &rows, std::slice::from_ref(&eof)].concat(),
+        ];
+        results.extend((status == 2).then(|| [&columns[..], &[b"\xff\x25\x05#70100".to_vec()]].concat()));
+        select(results).prop_map(|bodies| Vec::from_iter(bodies.iter().flat_map(|body| packet(1, body))))
+    };
+    // The status 2 is autocommit, and 8 announces another result.
+    let reply = (vec(result(2 | 8), 0..3), result(2)).prop_map(|(earlier, last)| [earlier.concat(), last].concat());
+    vec(reply, 1..4).prop_map(|replies| {
+        let login = [&b"\x0a9\0"[..], b"\xfeplugin\0", b"\x01\x03", b"\0\0\0\x02\0\0\0"];
+        login.into_iter().map(|body| packet(0, body)).chain(replies).collect()
+    })
+}
 
 /// Bytes that often look like a part of RESP.
 fn blob() -> impl Strategy<Value = Vec<u8>> {

@@ -1,6 +1,6 @@
 use bytes::Bytes;
 
-use super::{Frame, Kind, Part, Scripts, http2};
+use super::{Frame, Kind, Part, Scripts, http2, mysql};
 
 /// An error that a client gets for one request. In most cases the proxy replaces the request with one that has no
 /// effect, so that the replies stay in order. If necessary, it then replaces the reply with the error.
@@ -20,6 +20,8 @@ pub(crate) enum Refusal {
     Kubernetes(u16, &'static str),
     /// The API server applies the request, but the client gets the status 504.
     AppliedLate,
+    /// The number of the error, and the message.
+    MySql(u16, &'static str),
 }
 
 impl Refusal {
@@ -33,6 +35,7 @@ impl Refusal {
             Kind::Redis => Some(Self::Redis("OOM")),
             Kind::Etcd => Some(Self::Etcd("8", "etcdserver: mvcc: database space exceeded")),
             Kind::Postgres => Some(Self::Postgres("53100")),
+            Kind::MySql => Some(Self::MySql(1114, "The table is full")),
             Kind::Kubernetes => Some(Self::Kubernetes(500, "etcdserver: mvcc: database space exceeded")),
         }
     }
@@ -45,6 +48,7 @@ impl Refusal {
             Kind::Etcd => Some(Self::Etcd("14", "etcdserver: no leader")),
             Kind::ZooKeeper => Some(Self::ZooKeeper),
             Kind::Postgres => Some(Self::Postgres("25006")),
+            Kind::MySql => Some(Self::MySql(1290, "The server is running with the --read-only option")),
             Kind::Kubernetes => Some(Self::Kubernetes(500, "etcdserver: no leader")),
         }
     }
@@ -63,6 +67,11 @@ impl Refusal {
                 ("locked", Self::Postgres("55P03")),
                 ("cancelled", Self::Postgres("57014")),
                 ("conflict", Self::Postgres("40001")),
+            ],
+            Kind::MySql => &[
+                ("locked", Self::MySql(1205, "Lock wait timeout exceeded")),
+                ("deadlock", Self::MySql(1213, "Deadlock found when trying to get lock")),
+                ("interrupted", Self::MySql(1317, "Query execution was interrupted")),
             ],
             Kind::Kubernetes => &[
                 ("throttled", Self::Kubernetes(429, "too many requests")),
@@ -103,6 +112,7 @@ impl Refusal {
                 let length = u32::try_from(4 + sql.len()).expect("the statement is short");
                 [b"Q", &length.to_be_bytes()[..], sql.as_bytes()].concat().into()
             }
+            Self::MySql(code, message) => mysql::failing_request(frame, *code, message),
             // A watch is not forwarded, because its events would follow the error.
             Self::AppliedLate if words[0] != "watch" => frame.bytes.clone(),
             Self::Kubernetes(..) | Self::AppliedLate => {
@@ -130,7 +140,7 @@ impl Refusal {
                 format!("HTTP/1.1 {code} Error\r\nContent-Length: {}\r\n\r\n{status}", status.len()).into()
             }
             Self::AppliedLate => Self::Kubernetes(504, "the request did not complete in time").reply(frame),
-            Self::InScript(..) | Self::Etcd(..) | Self::Postgres(_) => frame.bytes.clone(),
+            Self::InScript(..) | Self::Etcd(..) | Self::Postgres(_) | Self::MySql(..) => frame.bytes.clone(),
         }
     }
 }

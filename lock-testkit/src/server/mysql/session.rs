@@ -1,4 +1,6 @@
-//! A small client for the text protocol. Source: the chapter "Client/Server Protocol" of `MySQL`'s source documentation.
+//! A small client for the text protocol.
+//!
+//! Source: the chapter "Client/Server Protocol" of `MySQL`'s source documentation.
 
 use std::io::{self, Read, Write};
 use std::path::Path;
@@ -14,8 +16,11 @@ use crate::system::{self, UnixStream};
 /// How long the server may take to send the next bytes of a reply.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A packet of this length continues in the next one. This client supports no such packets.
-const LONGEST: u32 = 0xff_ffff;
+/// A packet of this length continues in the next one. Neither this client nor the proxy supports that.
+pub(crate) const LONGEST: u32 = 0xff_ffff;
+
+/// The flag in the status of a result if the reply has another one.
+pub(crate) const MORE_RESULTS: u16 = 8;
 
 /// The rows of a reply. Each value is text; `None` is NULL.
 pub(super) type Rows = Vec<Vec<Option<String>>>;
@@ -47,7 +52,8 @@ struct Session(UnixStream);
 
 impl Session {
     fn open(socket: &Path) -> io::Result<Self> {
-        /// `CONNECT_WITH_DB`, `PROTOCOL_41`, `SECURE_CONNECTION`, `MULTI_STATEMENTS`, `MULTI_RESULTS` and `PLUGIN_AUTH`.
+        /// `CONNECT_WITH_DB`, `PROTOCOL_41`, `SECURE_CONNECTION`, `MULTI_STATEMENTS`, `MULTI_RESULTS` and
+        /// `PLUGIN_AUTH`.
         const CAPABILITIES: u32 = 0x000b_8208;
         const UTF8MB4: u8 = 45;
         const AUTH_SWITCH: u8 = 0xfe;
@@ -69,8 +75,6 @@ impl Session {
     }
 
     fn run(&mut self, sql: &str) -> io::Result<Rows> {
-        const MORE_RESULTS: u16 = 8;
-
         self.send(0, &[b"\x03", sql.as_bytes()].concat())?;
         let mut rows = Rows::new();
         loop {
