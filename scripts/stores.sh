@@ -2,7 +2,7 @@
 # Which stores a command line uses, and what each of them needs.
 
 # The default stores. A command line may also name kubernetes.
-readonly STORES=(memory local redis etcd zookeeper postgres)
+readonly STORES=(memory local redis etcd zookeeper postgres mysql)
 
 # Prints the stores of the options --strategy or --stores among these arguments; STORES if there are none.
 chosen_stores() {
@@ -35,7 +35,7 @@ values_of() {
 # The store of a strategy or a mutant. A test checks this for each of them.
 store_of() {
     case $1 in
-        memory | local | kubernetes) echo "$1" ;;
+        memory | local | mysql | kubernetes) echo "$1" ;;
         etcd | mutant-etcd-*) echo etcd ;;
         zookeeper | mutant-zookeeper-*) echo zookeeper ;;
         postgres-* | mutant-lease-*) echo postgres ;;
@@ -48,10 +48,13 @@ store_of() {
 sound_strategies_of() {
     case $1 in
         redis) printf '%s\n' redis-token redis-token-watch redis-reentrant redis-fair redlock redlock-fenced ;;
-        etcd | zookeeper | kubernetes) echo "$1" ;;
+        etcd | zookeeper | mysql | kubernetes) echo "$1" ;;
         postgres) echo postgres-lease ;;
     esac
 }
+
+# Prints the stores in the list $1 that have faults, a soak and a place in the comparison.
+stores_in_lab() { grep -vx mysql <<<"$1" || true; }
 
 # What it takes to build the client of a store.
 client_needs() { if [ "$1" = etcd ]; then echo protoc; fi; }

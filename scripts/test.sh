@@ -99,14 +99,20 @@ test_part() {
 }
 
 test_full() {
-    local strategies strategy list=${stores//$'\n'/,}
+    local strategies strategy in_lab
+    in_lab=$(stores_in_lab "$stores")
     test_libraries
-    if $is_whole; then test_tools; else run_command ./x faults --stores "$list"; fi
+    if $is_whole; then
+        test_tools
+    elif [ -n "$in_lab" ]; then
+        run_command ./x faults --stores "${in_lab//$'\n'/,}"
+    fi
     if $is_whole; then run_command ./x test --full --stores kubernetes; fi
-    run_command ./x compat --stores "$list"
+    run_command ./x compat --stores "${stores//$'\n'/,}"
     strategies=$(for store in $stores; do sound_strategies_of "$store"; done)
     [ -n "$strategies" ] || return 0
     run_command ./x sweep --strategy "${strategies//$'\n'/,}"
+    strategies=$(for store in $in_lab; do sound_strategies_of "$store"; done)
     for strategy in $strategies; do run_command ./x soak --strategy "$strategy" --seconds 30; done
 }
 

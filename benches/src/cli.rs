@@ -3,6 +3,7 @@
 use std::io;
 use std::process::ExitCode;
 
+use clap::error::ErrorKind;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use lock_lab::contender::process;
 use lock_lab::driver::BadDriver;
@@ -27,6 +28,7 @@ use crate::command::template::Template;
 use crate::command::timeline::Timeline;
 use crate::comparison::data::Comparison;
 use crate::exit::Misuse;
+use crate::selection::refuse_outside_lab;
 use crate::servers::runtime;
 
 /// Show how fast each lock strategy is, and which faults break it.
@@ -35,8 +37,8 @@ use crate::servers::runtime;
 ///
 /// The commands start private servers on free ports, and stop them at the end. They use a server
 /// that is already running only if you name it with --servers. To use other programs than the installed ones, set
-/// HASP_REDIS_SERVER, HASP_ETCD, HASP_ZOOKEEPER_CLASSPATH or HASP_KUBE_APISERVER. Kubernetes takes part only if
-/// --stores or --strategy names it.
+/// HASP_REDIS_SERVER, HASP_ETCD, HASP_ZOOKEEPER_CLASSPATH, HASP_MYSQLD or HASP_KUBE_APISERVER. Kubernetes takes part
+/// only if --stores or --strategy names it. MySQL takes part only in `sweep`, and in `bench` if it is named.
 #[derive(Debug, Parser)]
 #[command(name = "lock-bench", version, after_help = EXIT_CODES, term_width = 100)]
 #[command(disable_help_flag = true)]
@@ -107,7 +109,9 @@ fn parse() -> Result<Cli, clap::Error> {
     let name = invocation::command();
     let usage = format!("{name} timeline [OPTIONS] --strategy <NAME> <ID>\n       {name} timeline --docs <DIR>");
     let command = Cli::command().bin_name(name).mut_subcommand("timeline", |timeline| timeline.override_usage(usage));
-    Cli::from_arg_matches(&command.try_get_matches()?)
+    let matches = command.try_get_matches()?;
+    refuse_outside_lab(&matches).map_err(|misuse| clap::Error::raw(ErrorKind::InvalidValue, format!("{misuse}\n")))?;
+    Cli::from_arg_matches(&matches)
 }
 
 /// Whether the user can fix the error: an unknown name, another misuse, a strategy that cannot be soaked, a missing

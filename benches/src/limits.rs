@@ -7,7 +7,9 @@ use comfy_table::{Cell, Table};
 use lock_lab::named;
 use lock_workloads::peer::Peer;
 use lock_workloads::round;
-use lock_workloads::workload::Workload::{self, Contended, Handover, Herd, Leases, Sharing, Throughput, Uncontended};
+use lock_workloads::workload::Workload::{
+    self, Contended, Handover, Herd, Leases, Sharing, SlowNetwork, Throughput, Uncontended,
+};
 
 use self::Bound::{AtLeast, AtMost, PerCore};
 use self::Value::{Figure, Growth, RatioTo, RelativeTo};
@@ -59,6 +61,7 @@ const LIMITS: &[Limit] = &[
     limit(Uncontended, None, "etcd", RatioTo("raw-etcd-txns"), AtMost(1.3)).with_goal(1.05),
     limit(Uncontended, None, "zookeeper", RatioTo("raw-zookeeper-nodes"), AtMost(1.3)),
     limit(Uncontended, None, "postgres-lease", RatioTo("raw-postgres-rows"), AtMost(1.25)).with_goal(1.15),
+    limit(Uncontended, None, "mysql", RatioTo("raw-mysql-rows"), AtMost(1.15)),
     limit(Uncontended, None, "kubernetes", RatioTo("raw-kubernetes-leases"), AtMost(1.2)),
     limit(Throughput, Some(1), "redis-token", Figure("peer_ratio"), AtLeast(0.7)).with_goal(0.8),
     limit(Throughput, Some(16), "redis-token", Figure("peer_ratio"), AtLeast(0.65)).with_goal(0.9),
@@ -125,7 +128,11 @@ const LIMITS: &[Limit] = &[
     limit(Leases, Some(100_000), "redis-token", Figure("cpu_percent"), AtMost(27.0)),
     limit(Leases, Some(100_000), "redis-token", Figure("reads_per_op"), AtMost(0.02)),
     limit(Leases, Some(10_000), "redis-token", Figure("shutdown_ms"), AtMost(2_000.0)),
+    limit(Leases, Some(10_000), "mysql", Figure("lost"), AtMost(0.0)),
+    limit(Leases, Some(10_000), "mysql", Figure("bytes"), AtMost(2_000.0)),
     limit(Leases, Some(1_000), "kubernetes", Figure("lost"), AtMost(0.0)),
+    // One for the acquire, and one for the release. With less delay, a slow disk would count as a round trip.
+    limit(SlowNetwork, Some(100), "mysql", Figure("round_trips"), AtMost(2.0)),
     limit(Sharing, None, "memory", Figure("permit_ratio"), AtMost(1.3)),
     limit(Sharing, None, "memory", Figure("shared_ratio"), AtMost(1.3)),
     limit(Sharing, None, "memory", Figure("admit_ratio"), AtMost(15.0)),

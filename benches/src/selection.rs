@@ -1,9 +1,10 @@
 //! The option `--stores`, and the stores that this machine does not have.
 
+use std::ffi::OsStr;
 use std::str::FromStr;
 
-use clap::Args;
-use clap::builder::PossibleValuesParser;
+use clap::builder::{PossibleValue, PossibleValuesParser};
+use clap::{ArgMatches, Args};
 use lock_lab::existing::ExistingServers;
 use lock_lab::failure::Failure;
 use lock_lab::strategy::kind::Store;
@@ -17,7 +18,7 @@ use crate::exit::Misuse;
 pub(crate) struct StoreOptions {
     /// Install, build and use only these stores, separated by commas. `redis` includes Redlock [default: those of
     /// --strategy, or all except kubernetes].
-    #[arg(long, value_delimiter = ',', value_name = "NAMES", value_parser = PossibleValuesParser::new(names()))]
+    #[arg(long, value_delimiter = ',', value_name = "NAMES", value_parser = PossibleValuesParser::new(values()))]
     stores: Vec<String>,
 }
 
@@ -27,7 +28,8 @@ impl StoreOptions {
         let is_chosen = |strategy: &Strategy| {
             self.stores.is_empty() || self.stores.iter().any(|name| name == name_of(strategy.kind().store()))
         };
-        let all = if names.is_empty() && !self.stores.is_empty() { ours::known() } else { named::all(names)? };
+        let all =
+            if names.is_empty() && !self.stores.is_empty() { ours::every().collect() } else { named::all(names)? };
         // An installed program may have been built for some stores only. `./x` says itself which ones are missing.
         if names.is_empty() && self.stores.is_empty() && invocation::caller_of_x().is_none() {
             return Ok(all.into_iter().filter(|one| lock_stores::client(one.kind().store()).is_ok()).collect());
@@ -53,6 +55,36 @@ pub(crate) fn built(strategies: Vec<Strategy>) -> Result<Vec<Strategy>, Failure>
         lock_stores::client(strategy.kind().store())?;
     }
     Ok(strategies)
+}
+
+/// Refuses a command line that asks more of a strategy [outside the lab](ours::OUTSIDE_LAB) than a sweep or a benchmark
+/// on a private server. Such a strategy has the name of its store.
+pub(crate) fn refuse_outside_lab(matches: &ArgMatches) -> Result<(), Misuse> {
+    let Some((command, options)) = matches.subcommand() else { return Ok(()) };
+    // It is an error to ask for an option that the command does not have.
+    let values = |id| options.try_get_raw(id).into_iter().flatten().flatten().filter_map(OsStr::to_str);
+    let servers = values("servers").flat_map(|list| list.split(',')).filter_map(|one| Some(one.split_once('=')?.0));
+    let mut named: Vec<_> = servers.collect();
+    if !matches!(command, "sweep" | "bench") {
+        named.extend(values("strategy").chain(values("stores")));
+    }
+    match named.into_iter().find(|name| is_outside_lab(name)) {
+        Some(name) => Err(Misuse(format!(
+            "{name} has no faults, time lines, comparison, soak, drivers or --servers; run `{program} sweep --strategy \
+             {name}` or `{program} bench --strategy {name}`, which start a private server",
+            program = invocation::command()
+        ))),
+        None => Ok(()),
+    }
+}
+
+fn is_outside_lab(name: &str) -> bool {
+    ours::OUTSIDE_LAB.iter().any(|strategy| strategy.name() == name)
+}
+
+/// The values of `--stores`. The help leaves out those that most commands refuse.
+fn values() -> impl Iterator<Item = PossibleValue> {
+    names().map(|name| PossibleValue::new(name).hide(is_outside_lab(name)))
 }
 
 /// The names of the stores, as they are installed.

@@ -149,13 +149,26 @@ fn a_command_builds_the_clients_of_its_strategies() {
         ("timeline S99 --strategy redlock", ""),
         ("faults S99 --strategy=memory,postgres-lease", "postgres"),
         ("bench --stores redis --workload none", "rslock"),
+        ("bench --strategy mysql --workload none", "mysql"),
+        ("sweep --strategy mysql --via none", "mysql"),
+        ("faults --strategy mysql", ""),
     ] {
         let machine = Machine::with(&["redis-server"]);
-        for program in ["initdb", "postgres", "pgbouncer"] {
+        for program in ["initdb", "postgres", "pgbouncer", "mariadbd", "mariadb"] {
             machine.script(program, "exit 1");
         }
         let run = machine.x(arguments);
         assert_eq!((run.code, run.packages(), run.features()), (64, "", features), "{}", run.stderr);
+    }
+}
+
+#[test]
+fn mariadb_is_installed_only_for_the_commands_that_use_it() {
+    let machine = Machine::with(&[]);
+    for (command, uses_it) in [("setup", true), ("sweep", true), ("bench", false), ("compare --workload none", false)] {
+        let Ended { stderr, .. } = machine.x(command);
+        assert!(stderr.contains("etcd-server"), "{command}: {stderr}");
+        assert_eq!(stderr.contains("mariadb"), uses_it, "{command}: {stderr}");
     }
 }
 
@@ -185,7 +198,7 @@ fn nothing_is_installed_or_built_for_a_mistake() {
     let machine = Machine::with(&[]);
     for (arguments, message) in [
         ("compare --quik", "has no option --quik"),
-        ("compare --stores mysql", "there is no store `mysql`"),
+        ("compare --stores oracle", "there is no store `oracle`"),
         ("test --strategy postgres", "there is no strategy `postgres`"),
         ("test --stores redis --strategy etcd", "etcd is on none of the --stores"),
         ("test --tools --full", "--full includes --tools"),
@@ -211,7 +224,7 @@ fn the_list_and_the_report_install_nothing_and_print_only_results() {
 
 #[test]
 fn x_knows_the_store_of_each_strategy_and_mutant() {
-    for strategy in ours::known().into_iter().chain(catalogue::all().map(|mutant| mutant.strategy())) {
+    for strategy in ours::every().chain(catalogue::all().map(|mutant| mutant.strategy())) {
         let mut bash = Command::new("bash");
         bash.current_dir(ROOT).args(["-c", "source scripts/stores.sh; store_of $0", strategy.name()]);
         let store = match strategy.kind().store() {

@@ -7,7 +7,7 @@ use lock_testkit::history::Anomaly;
 /// The strategies, the faults step by step, and the anomalies.
 pub(crate) fn text() -> String {
     let mut text = "Strategies\n\n".to_owned();
-    for strategy in ours::known() {
+    for strategy in ours::every() {
         let _ = writeln!(text, "  {:20} {}", strategy.name(), strategy.summary());
     }
     text.push_str("\nFaults\n");

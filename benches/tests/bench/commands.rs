@@ -126,7 +126,12 @@ fn a_wrong_command_line_exits_with_64_and_lists_the_valid_names() {
         ),
         (&["faults", "S07", "S99"], "there is no scenario `S99`; choose one of C1,"),
         (&["timeline", "S19"], "--strategy"),
-        (&["compare", "--stores", "mysql"], "possible values: memory, local, redis, etcd, zookeeper, postgres"),
+        (&["compare", "--stores", "oracle"], "possible values: memory, local, redis, etcd, zookeeper, postgres"),
+        (&["compare", "--stores", "redis,mysql"], "mysql has no faults, time lines, comparison, soak, drivers or"),
+        (&["faults", "--strategy", "memory,mysql"], "mysql has no faults"),
+        (&["timeline", "S19", "--strategy", "mysql"], "mysql has no faults"),
+        (&["soak", "--strategy", "mysql"], "mysql has no faults"),
+        (&["bench", "--strategy", "mysql", "--servers", "mysql=no-url"], "mysql has no faults"),
         (&["bench", "--stores", "redis", "--strategy", "etcd"], "etcd is on none of the --stores"),
         (&["soak", "--strategy", "redis-tokn"], "there is no strategy `redis-tokn`; choose one of memory,"),
         (&["soak", "--strategy", "memory"], "memory cannot be soaked: its holders and its store are one process"),
@@ -142,6 +147,12 @@ fn a_wrong_command_line_exits_with_64_and_lists_the_valid_names() {
         assert_eq!(code, 64, "{arguments:?}: {stderr}");
         assert!(stderr.contains(message), "{arguments:?}: {stderr}");
     }
+}
+
+#[test]
+fn mysql_is_measured_against_its_raw_statements() {
+    let (code, stdout, stderr) = with_results(&["bench", "--tiny", "--stores", "mysql", "--workload", "uncontended"]);
+    assert!(code == 0 && stdout.contains("relative to raw-mysql-rows"), "{stdout}\n{stderr}");
 }
 
 #[test]

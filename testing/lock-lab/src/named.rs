@@ -27,8 +27,8 @@ pub fn one(name: &str) -> Result<Strategy, Failure> {
 
 fn find(name: &str) -> Result<Strategy, Unknown> {
     let mutants = catalogue::all().chain(swept::all().map(|(mutant, _)| mutant)).map(|mutant| mutant.strategy());
-    let found = ours::known().into_iter().chain(mutants).find(|strategy| strategy.name() == name);
-    found.ok_or_else(|| Unknown::new("strategy", name, ours::known().iter().map(Strategy::name)))
+    let found = ours::every().chain(mutants).find(|strategy| strategy.name() == name);
+    found.ok_or_else(|| Unknown::new("strategy", name, ours::every().map(|strategy| strategy.name())))
 }
 
 #[cfg(test)]

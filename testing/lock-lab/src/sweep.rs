@@ -2,6 +2,7 @@
 
 mod consensus;
 mod kubernetes;
+mod mysql;
 mod postgres;
 mod redis;
 mod support;
@@ -33,7 +34,7 @@ impl Subject {
     pub fn all() -> Vec<Self> {
         let is_sound = |strategy: &Strategy| strategy.kind().guarantees().exclusion != Exclusion::BestEffort;
         // The slowest come first, so that the others can run beside them.
-        ours::all().into_iter().rev().filter(is_sound).flat_map(Self::of).collect()
+        ours::all().into_iter().chain(ours::OUTSIDE_LAB).rev().filter(is_sound).flat_map(Self::of).collect()
     }
 
     /// A strategy in all its ways; in none if it has no server.
@@ -49,6 +50,7 @@ impl Subject {
             (_, Store::Etcd) => &[("direct", consensus::Etcd::start)],
             (_, Store::ZooKeeper) => &[("direct", consensus::ZooKeeper::start)],
             (_, Store::Kubernetes) => &[("direct", kubernetes::Kubernetes::start)],
+            (_, Store::MySql) => &[("direct", mysql::MySql::start)],
             (Kind::PostgresLease, _) => postgres::WAYS,
             (_, Store::Postgres) => &postgres::WAYS[..1],
         };

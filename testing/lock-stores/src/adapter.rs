@@ -4,6 +4,7 @@
 pub(crate) mod etcd;
 pub(crate) mod kubernetes;
 pub(crate) mod local;
+pub(crate) mod mysql;
 pub(crate) mod postgres;
 pub mod redis;
 pub(crate) mod zookeeper;
@@ -168,7 +169,7 @@ pub enum Action {
 }
 
 /// A count of requests: on Redis of reads from sockets, on etcd of messages, on ZooKeeper of packets, and on PostgreSQL
-/// of statements.
+/// and MySQL of statements.
 #[derive(Clone, Copy, Debug)]
 pub struct Requests {
     /// The count.

@@ -3,7 +3,7 @@
 
 use lock_core::backend::{Exclusion, Fencing, Guarantees, OwnerCheck, WakeUp};
 
-use crate::adapter::{Adapter, Feature, etcd, kubernetes, local, postgres, redis, zookeeper};
+use crate::adapter::{Adapter, Feature, etcd, kubernetes, local, mysql, postgres, redis, zookeeper};
 
 /// The algorithm of a strategy. A mutant has the kind of the correct strategy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -39,6 +39,8 @@ pub enum Kind {
     PostgresAdvisory,
     /// A row of a table in PostgreSQL.
     PostgresLease,
+    /// A row of a table in MySQL or MariaDB.
+    MySql,
     /// A Lease of Kubernetes.
     Kubernetes,
     /// An unknown algorithm on this store, in a [driver](crate::driver::Driver).
@@ -109,6 +111,7 @@ impl Kind {
             Self::Etcd => Store::Etcd,
             Self::ZooKeeper => Store::ZooKeeper,
             Self::PostgresAdvisory | Self::PostgresLease => Store::Postgres,
+            Self::MySql => Store::MySql,
             Self::Kubernetes => Store::Kubernetes,
             Self::Driver(store) => store,
         }
@@ -144,13 +147,15 @@ pub enum Store {
     ZooKeeper,
     /// In PostgreSQL.
     Postgres,
+    /// In MySQL or MariaDB. Only the sweep and the benchmark use it.
+    MySql,
     /// In the Leases of Kubernetes.
     Kubernetes,
 }
 
 impl Store {
     /// Every store.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::Process,
         Self::Folder,
         Self::Redis,
@@ -158,6 +163,7 @@ impl Store {
         Self::Etcd,
         Self::ZooKeeper,
         Self::Postgres,
+        Self::MySql,
         Self::Kubernetes,
     ];
 
@@ -172,6 +178,7 @@ impl Store {
             Self::Etcd => &etcd::ADAPTER,
             Self::ZooKeeper => &zookeeper::ADAPTER,
             Self::Postgres => &postgres::ADAPTER,
+            Self::MySql => &mysql::ADAPTER,
             Self::Kubernetes => &kubernetes::ADAPTER,
         }
     }

@@ -25,6 +25,8 @@ mod etcd;
 mod kubernetes;
 mod local;
 mod memory;
+#[cfg(feature = "mysql")]
+mod mysql;
 #[cfg(feature = "postgres")]
 mod postgres;
 pub mod redis;
@@ -50,6 +52,8 @@ const CLIENTS: &[(Store, &dyn Client)] = &[
     (Store::ZooKeeper, &zookeeper::ZooKeeperClient),
     #[cfg(feature = "postgres")]
     (Store::Postgres, &postgres::PostgresClient),
+    #[cfg(feature = "mysql")]
+    (Store::MySql, &mysql::MySqlClient),
     #[cfg(feature = "kubernetes")]
     (Store::Kubernetes, &kubernetes::KubernetesClient),
 ];

@@ -49,16 +49,29 @@ const ALL: &[(Kind, &str, &str, &str)] = &[
         "a Lease, written only if it has not changed; clients end it when they see no renewal"),
 ];
 
+/// The strategies that only the sweep and the benchmark use. They have no faults, no soak and no row in a comparison.
+pub const OUTSIDE_LAB: [Strategy; 1] = [Strategy::new(
+    "mysql",
+    "hasp-MySql",
+    "a row in a table of MySQL or MariaDB, with a fencing token; only for sweep and bench",
+    Kind::MySql,
+)];
+
 /// The strategies that run unless a command names others: all except Kubernetes, whose server Debian does not have.
 #[must_use]
 pub fn all() -> Vec<Strategy> {
     known().into_iter().filter(|strategy| !Kind::KUBERNETES(strategy.kind())).collect()
 }
 
-/// Every strategy, also those whose store is not built.
+/// Every strategy of the lab, also those whose store is not built.
 #[must_use]
 pub fn known() -> Vec<Strategy> {
     ALL.iter().map(|&(kind, name, peer, summary)| Strategy::new(name, peer, summary, kind)).collect()
+}
+
+/// Every strategy: those of the lab, and [the others](OUTSIDE_LAB).
+pub fn every() -> impl Iterator<Item = Strategy> {
+    known().into_iter().chain(OUTSIDE_LAB)
 }
 
 /// Connects a backend of the strategy of this kind.

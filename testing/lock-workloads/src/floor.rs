@@ -24,6 +24,8 @@ pub(crate) enum FloorKind {
     ZooKeeperNodes,
     /// The statements of `lock_postgres::Lease`, prepared on as many connections as it has.
     PostgresRows,
+    /// The statements of `lock_mysql::MySql`, as text on one connection.
+    MySqlRows,
     /// The read, the creation and the deletion of a Lease, by the typed calls of `kube`.
     KubernetesLeases,
 }
@@ -51,6 +53,7 @@ impl FloorKind {
             Store::Etcd => &[Self::EtcdTxns, Self::SetNx],
             Store::ZooKeeper => &[Self::ZooKeeperNodes, Self::SetNx],
             Store::Postgres => &[Self::PostgresRows, Self::SetNx],
+            Store::MySql => &[Self::MySqlRows, Self::SetNx],
             Store::Kubernetes => &[Self::KubernetesLeases, Self::SetNx],
         }
     }
@@ -64,6 +67,7 @@ impl FloorKind {
             Self::EtcdTxns => Store::Etcd,
             Self::ZooKeeperNodes => Store::ZooKeeper,
             Self::PostgresRows => Store::Postgres,
+            Self::MySqlRows => Store::MySql,
             Self::KubernetesLeases => Store::Kubernetes,
         }
     }
@@ -78,6 +82,7 @@ impl FloorKind {
             Self::EtcdTxns => "raw-etcd-txns",
             Self::ZooKeeperNodes => "raw-zookeeper-nodes",
             Self::PostgresRows => "raw-postgres-rows",
+            Self::MySqlRows => "raw-mysql-rows",
             Self::KubernetesLeases => "raw-kubernetes-leases",
         }
     }
@@ -93,6 +98,7 @@ impl FloorKind {
             Self::EtcdTxns => "raw-etcd-txn",
             Self::ZooKeeperNodes => "raw-zookeeper-exists",
             Self::PostgresRows => "raw-postgres-notify",
+            Self::MySqlRows => "raw-mysql-select",
             Self::KubernetesLeases => "raw-kubernetes-get",
         }
     }
@@ -106,6 +112,7 @@ impl FloorKind {
             Self::EtcdTxns => "raw-etcd-keep-alive",
             Self::ZooKeeperNodes => "raw-zookeeper-exists",
             Self::PostgresRows => "raw-postgres-update",
+            Self::MySqlRows => "raw-mysql-update",
             Self::KubernetesLeases => "raw-kubernetes-put",
         }
     }

@@ -171,6 +171,8 @@ impl Workload {
                 "lock-core" | "redis-token" | "etcd" | "postgres-lease" => true,
                 // A private server needs minutes to create 100,000 paths and nodes.
                 "zookeeper" => at <= Some(10_000),
+                // Each acquire is a commit of its own.
+                "mysql" => at <= Some(10_000),
                 // Each renewal is a write.
                 "kubernetes" => at <= Some(1_000),
                 _ => false,

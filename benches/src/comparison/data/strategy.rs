@@ -140,6 +140,7 @@ impl StrategyGroup {
             Store::Nodes => Self::Redlock,
             Store::Etcd | Store::ZooKeeper | Store::Kubernetes => Self::Consensus,
             Store::Postgres => Self::Postgres,
+            Store::MySql => panic!("the command line keeps MySQL out of a comparison"),
         }
     }
 }

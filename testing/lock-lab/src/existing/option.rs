@@ -55,9 +55,10 @@ pub(super) fn parse(options: &[String]) -> Result<Vec<(Store, Vec<String>)>, Par
 /// The store and the rest of `NAME=rest`; none if this is not the beginning of a value.
 fn named(part: &str) -> Result<Option<(Store, &str)>, ParseError> {
     let Some((before, url)) = part.split_once('=') else { return Ok(None) };
-    let store = Store::with_servers().find(|store| store.name() == before);
+    let stores = || Store::with_servers().filter(|store| *store != Store::MySql);
+    let store = stores().find(|store| store.name() == before);
     if store.is_none() && !before.is_empty() && before.bytes().all(|byte| byte.is_ascii_lowercase()) {
-        let known = Store::with_servers().filter(|store| *store != Store::Kubernetes);
+        let known = stores().filter(|store| *store != Store::Kubernetes);
         let known = Vec::from_iter(known.map(Store::name)).join(", ");
         return Err(ParseError(format!(
             "--servers names an unknown store; choose one of {known}, and write commas in a password as `%2C`"

@@ -11,6 +11,7 @@ pub(super) fn describe(store: Store, key: &str, command: &str, reply: &Bytes) ->
         Store::Etcd => etcd(command, reply),
         Store::ZooKeeper => zookeeper(command, reply.clone()),
         Store::Postgres => postgres(key, reply.clone()),
+        Store::MySql => None,
         Store::Kubernetes => kubernetes(key, reply),
     };
     text.unwrap_or_else(|| format!("{} bytes", reply.len()))

@@ -131,7 +131,7 @@ pub(super) fn faults(kind: Kind) -> Vec<FaultKind> {
         RestartServer,
     ];
     let (common, of_this_store): (_, &[_]) = match kind.store() {
-        Store::Process | Store::Folder => (&[][..], &[]),
+        Store::Process | Store::Folder | Store::MySql => (&[][..], &[]),
         Store::Redis => (COMMON, &[KillClients, FlushScripts, PassTime, JumpWall, JumpWall]),
         Store::Nodes => (COMMON, &[KillClients, FlushScripts, PassTime, JumpWall, Partition, Partition, Partition]),
         // The lab cannot set the clocks of these servers.
@@ -169,7 +169,7 @@ pub(super) const fn commands(kind: Kind) -> &'static [(&'static str, Step)] {
             &[("EVALSHA", Acquires), ("EVALSHA", Holds), ("WATCH", Releases), ("EXEC", Releases), ("EXEC", Releases)]
         }
         (Kind::Redlock, _) => &[("SET", Acquires), ("EVALSHA", Acquires), ("EVALSHA", Holds), ("EVALSHA", Releases)],
-        (_, Store::Process | Store::Folder) => &[],
+        (_, Store::Process | Store::Folder | Store::MySql) => &[],
         (_, Store::Redis | Store::Nodes) => {
             &[("EVALSHA", Acquires), ("EVALSHA", Acquires), ("EVALSHA", Holds), ("EVALSHA", Releases)]
         }
