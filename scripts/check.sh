@@ -73,7 +73,7 @@ each_library_by_itself() {
         cargo clippy --quiet -p "$crate" -- -D warnings || return 1
         cargo check --quiet -p "$crate" --tests || return 1
     done
-    for features in redis etcd,local,postgres,zookeeper etcd,postgres,redis,zookeeper,tls-no-provider; do
+    for features in redis mysql etcd,local,postgres,zookeeper etcd,postgres,redis,zookeeper,tls-no-provider; do
         cargo clippy --quiet -p lock-any --features "$features" -- -D warnings || return 1
     done
 }
@@ -89,7 +89,7 @@ programs_for_redis() {
 # A `hasp` for Redis must name the feature which the URL of another store needs.
 names_missing_features() {
     local url said
-    for url in etcd://host postgres://host/database zookeeper://host kubernetes:shop; do
+    for url in etcd://host mysql://host/database postgres://host/database zookeeper://host kubernetes:shop; do
         said=$(cargo run --quiet -p lock-cli --no-default-features --features redis -- status key --store "$url" 2>&1)
         [[ $? = 64 && $said == *"without the feature \`${url%%:*}\`"* ]] || { echo "$url: $said" && return 1; }
     done

@@ -13,14 +13,15 @@ lock-redis     lock-core
 lock-redlock   lock-core lock-redis
 lock-etcd      lock-core
 lock-postgres  lock-core
+lock-mysql     lock-core
 lock-kubernetes lock-core
 lock-zookeeper lock-core
 lock-testkit   lock-core
-lock-stores    lock-core lock-local lock-memory lock-naive lock-redis lock-redlock lock-etcd lock-zookeeper lock-postgres lock-kubernetes lock-testkit
+lock-stores    lock-core lock-local lock-memory lock-naive lock-redis lock-redlock lock-etcd lock-zookeeper lock-postgres lock-mysql lock-kubernetes lock-testkit
 lock-lab       lock-core lock-memory lock-redis lock-redlock lock-stores lock-testkit lock-clock
 lock-workloads lock-core lock-memory lock-stores lock-testkit lock-lab
-lock-any       lock-core lock-local lock-memory lock-redis lock-redlock lock-etcd lock-kubernetes lock-postgres lock-zookeeper
-lock-cli       lock-core lock-any lock-local lock-redis lock-etcd lock-kubernetes lock-postgres lock-zookeeper
+lock-any       lock-core lock-local lock-memory lock-redis lock-redlock lock-etcd lock-kubernetes lock-mysql lock-postgres lock-zookeeper
+lock-cli       lock-core lock-any lock-local lock-redis lock-etcd lock-kubernetes lock-mysql lock-postgres lock-zookeeper
 lock-bench     *
 lock-criterion *
 lock-examples  *
@@ -70,12 +71,16 @@ crates_of_users() {
     return 1
 }
 
-# `redis` brings no client of another store, and `tls-no-provider` no provider for rustls.
+# The feature of a store brings no client of another store, and `tls-no-provider` no provider for rustls.
 features_bring_nothing_else() {
     local list=(cargo tree -p lock-any --edges "normal,build" --prefix none --features) crates
     crates=$("${list[@]}" redis,tls) || return 1
     if grep -E '^(etcd-client|kube|lock-local|sqlx|tokio-postgres|zookeeper-client) ' <<<"$crates"; then return 1; fi
-    crates=$("${list[@]}" etcd,local,postgres,redis,zookeeper,tls-no-provider) || return 1
+    crates=$("${list[@]}" mysql,tls) || return 1
+    if grep '^sqlx-postgres ' <<<"$crates"; then return 1; fi
+    crates=$("${list[@]}" postgres,tls) || return 1
+    if grep '^sqlx-mysql ' <<<"$crates"; then return 1; fi
+    crates=$("${list[@]}" etcd,local,mysql,postgres,redis,zookeeper,tls-no-provider) || return 1
     ! grep -E '^(aws-lc-rs|ring) ' <<<"$crates"
 }
 

@@ -16,7 +16,7 @@ platforms() {
     for platform in "${PLATFORMS[@]}"; do
         echo "$platform"
         step "  libraries and examples" type_check "$platform" "${crates[@]}" --all-features --lib --examples
-        step "  lock-any" type_check "$platform" -p lock-any --features etcd,local,postgres,redis,zookeeper,tls
+        step "  lock-any" type_check "$platform" -p lock-any --features etcd,local,mysql,postgres,redis,zookeeper,tls
         step "  plain cargo test" type_check "$platform" --tests --examples
     done
 }
