@@ -334,7 +334,9 @@ impl Program {
             fs::write(&file, format!("CREATE DATABASE hasp;\n{root}"))?;
             command.arg("--initialize-insecure").arg(path_option("--init-file=", &file));
         }
-        finish(&mut command)
+        finish(&mut command)?;
+        // Each copy needs an identity of its own, or it could not replicate another.
+        if self.is_mariadb { Ok(()) } else { fs::remove_file(directory.join("data/auto.cnf")) }
     }
 
     /// Reads an SQL file of `MariaDB`'s installation. Its directory and its prefix depend on the package.

@@ -1,0 +1,290 @@
+//! The connections, and the rules by which a request gets one (DESIGN.md, "The rules of a connection").
+//!
+//! The pool of sqlx would add a ping to each request, give up a login together with its request, and close a
+//! connection whose reply is late.
+
+use std::collections::VecDeque;
+use std::pin::pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use std::{fmt, mem};
+
+use futures_util::TryStreamExt;
+use futures_util::future::join_all;
+use lock_core::backend::{RequestLimit, timeout};
+use lock_core::{Effect, Moment};
+use sqlx::mysql::MySqlRow;
+use sqlx::{Either, Executor, MySqlConnection};
+use tokio::sync::oneshot::{self, error::TryRecvError};
+
+use crate::MySqlOptions;
+use crate::error::{Cause, Failure};
+use crate::server::{Server, Session, log_out};
+
+/// How many connections a client uses at most. They are opened on demand.
+const CONNECTIONS: usize = 5;
+
+/// For this long after a timeout or a failed login, a client opens a connection only if it has none. So the clients do
+/// not use up the connections of a server that is stalled or full.
+const RESTRAINT: Duration = Duration::from_secs(3);
+
+/// How long a connection whose request has timed out stays open, in case it answers after all.
+const LONGEST_SILENCE: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Request {
+    Read,
+    Write,
+    /// A write that goes before all other requests, so that a crowd of them costs no held lock.
+    Renewal,
+}
+
+/// The server's answer to one statement.
+pub(crate) struct Reply {
+    pub(crate) sent_at: Moment,
+    pub(crate) rows: Vec<MySqlRow>,
+    /// How many rows an `UPDATE` or a `DELETE` has found.
+    pub(crate) count: u64,
+    /// The argument of the statement's last call of `LAST_INSERT_ID`.
+    pub(crate) insert_id: u64,
+    /// The failure of an earlier copy of this request, if that may have been applied.
+    pub(crate) earlier: Option<Failure>,
+}
+
+pub(crate) struct Pool {
+    pub(crate) server: Server,
+    pub(crate) limit: RequestLimit,
+    usual_limit: Duration,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    idle: Vec<Connection>,
+    waiting: VecDeque<oneshot::Sender<Result<Connection, Failure>>>,
+    /// Each connection and each login has a clone, so the number of references counts them.
+    places: Arc<()>,
+    /// How often the pool has [started again](Pool::start_again).
+    epoch: u64,
+    successes: u64,
+    restrained_until: Option<Moment>,
+}
+
+struct Connection {
+    raw: MySqlConnection,
+    place: Arc<()>,
+    /// Closed when the runtime has ended that opened the connection. A request could still be sent, but not answered.
+    runtime: oneshot::Receiver<()>,
+}
+
+impl Pool {
+    pub(crate) fn new(server: Server, options: &MySqlOptions) -> Arc<Self> {
+        let limit = RequestLimit::new(options.request_limit, options.has_default_request_limit());
+        Arc::new(Self { server, limit, usual_limit: options.request_limit, state: Mutex::default() })
+    }
+
+    /// Keeps the connection of a login that began at `began_at`, unless the table is missing or unsafe.
+    pub(crate) async fn adopt(&self, session: Session, began_at: Moment, place: Arc<()>) -> Result<(), Failure> {
+        if let Err(refusal) = session.settings.check_table() {
+            session.close().await;
+            return Err(refusal);
+        }
+        self.limit.note_login(Moment::now().saturating_duration_since(began_at));
+        let (mut sender, runtime) = oneshot::channel();
+        tokio::spawn(async move { sender.closed().await });
+        self.state().put(Connection { raw: session.connection, place, runtime });
+        Ok(())
+    }
+
+    /// Runs one statement. Each of ours is safe to repeat, so it is sent again after a deadlock, or if its connection
+    /// was closed. sqlx cannot tell beforehand that the server has closed an idle connection.
+    pub(crate) async fn send(self: &Arc<Self>, request: Request, sql: String) -> Result<Reply, Failure> {
+        let sql = Arc::from(sql);
+        let first = match self.send_once(request, &sql).await? {
+            Err(failure) if failure.is_broken() || failure.is_deadlock() => failure,
+            answer => return answer,
+        };
+        match self.send_once(request, &sql).await.and_then(|answer| answer) {
+            answer if first.effect == Effect::None => answer,
+            Ok(reply) => Ok(Reply { earlier: Some(first), ..reply }),
+            Err(second) => Err(Failure { effect: Effect::Unknown, ..second }),
+        }
+    }
+
+    /// Closes the idle connections.
+    pub(crate) async fn log_out(&self) {
+        let idle = mem::take(&mut self.state().idle);
+        join_all(idle.into_iter().map(|connection| log_out(connection.raw))).await;
+    }
+
+    /// Fails if there is no connection. Otherwise returns what has become of the statement.
+    async fn send_once(self: &Arc<Self>, request: Request, sql: &Arc<str>) -> Result<Answer, Failure> {
+        let connection = self.connection(request).await?;
+        let answer = self.send_on(connection, Arc::clone(sql)).await;
+        Ok(if request == Request::Read { answer } else { answer.map_err(Failure::of_write) })
+    }
+
+    async fn send_on(self: &Arc<Self>, mut connection: Connection, sql: Arc<str>) -> Answer {
+        let pool = Arc::clone(self);
+        let epoch = self.state().epoch;
+        // The future owns the connection. If it is dropped, so is a connection with half a reply in it.
+        let mut exchange = Box::pin(async move {
+            let answer = execute(&mut connection.raw, &sql).await;
+            match &answer {
+                Err(failure) if failure.is_broken() || failure.is_read_only() || failure.lacks_table() => {
+                    pool.start_again(epoch);
+                }
+                _ => {
+                    let mut state = pool.state();
+                    state.successes += u64::from(answer.is_ok());
+                    state.put(connection);
+                }
+            }
+            answer
+        });
+        let waited = match self.limit.timeout(self.usual_limit, &mut exchange).await {
+            Ok(answer) => return answer,
+            Err(waited) => waited,
+        };
+        self.note_timeout(epoch);
+        let limit = self.limit.clone();
+        let timed_out_at = Moment::now();
+        tokio::spawn(async move {
+            if let Ok(Ok(_)) = timeout(LONGEST_SILENCE, exchange).await {
+                limit.note_delay(waited + Moment::now().saturating_duration_since(timed_out_at));
+            }
+        });
+        Err(Cause::NoReply(waited).into())
+    }
+
+    /// Waits for a connection, for as long as the requests ahead in the queue succeed.
+    async fn connection(self: &Arc<Self>, request: Request) -> Result<Connection, Failure> {
+        let mut next = pin!(self.next_connection(request));
+        loop {
+            let limit = self.limit.grown().unwrap_or(self.usual_limit);
+            let epoch = self.state().epoch;
+            let successes = self.state().successes;
+            if let Ok(connection) = timeout(limit, &mut next).await {
+                return connection;
+            }
+            if self.state().successes == successes {
+                self.note_timeout(epoch);
+                return Err(Cause::NoConnection(limit).into());
+            }
+        }
+    }
+
+    async fn next_connection(self: &Arc<Self>, request: Request) -> Result<Connection, Failure> {
+        loop {
+            let (sender, receiver) = oneshot::channel();
+            let place = {
+                let mut state = self.state();
+                state.idle.retain_mut(|idle| idle.runtime.try_recv() == Err(TryRecvError::Empty));
+                if let Some(connection) = state.idle.pop() {
+                    return Ok(connection);
+                }
+                match request {
+                    Request::Renewal => state.waiting.push_front(sender),
+                    Request::Read | Request::Write => state.waiting.push_back(sender),
+                }
+                state.may_log_in().then(|| Arc::clone(&state.places))
+            };
+            if let Some(place) = place {
+                tokio::spawn(Arc::clone(self).log_in(place));
+            }
+            // Without an answer, the pool has started again.
+            if let Ok(answer) = receiver.await {
+                return answer;
+            }
+        }
+    }
+
+    /// Opens a connection for whichever request is first by then.
+    async fn log_in(self: Arc<Self>, place: Arc<()>) {
+        let began_at = Moment::now();
+        let adopted = async { self.adopt(self.server.log_in().await?, began_at, place).await };
+        let Err(failure) = adopted.await else { return };
+        let mut state = self.state();
+        state.restrain();
+        // A server that refuses logins may still serve its open connections.
+        if state.places_in_use() == 0 {
+            for waiter in state.waiting.drain(..) {
+                drop(waiter.send(Err(failure.clone())));
+            }
+        }
+    }
+
+    fn note_timeout(&self, epoch: u64) {
+        self.state().restrain();
+        self.start_again(epoch);
+    }
+
+    /// Stops counting on the present connections and logins, because what has hit one of them has probably hit all.
+    /// Those that answer later are used again. The requests that began in one `epoch` cause this only once.
+    fn start_again(&self, epoch: u64) {
+        let mut state = self.state();
+        if state.epoch == epoch {
+            state.epoch += 1;
+            state.places = Arc::default();
+            state.idle.clear();
+            state.waiting.clear();
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl fmt::Debug for Pool {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Pool").field("server", &self.server).field("limit", &self.limit).finish_non_exhaustive()
+    }
+}
+
+impl State {
+    fn places_in_use(&self) -> usize {
+        Arc::strong_count(&self.places) - 1
+    }
+
+    fn may_log_in(&self) -> bool {
+        let is_restrained = self.restrained_until.is_some_and(|until| !until.remaining().is_zero());
+        self.places_in_use() < if is_restrained { 1 } else { CONNECTIONS }
+    }
+
+    fn restrain(&mut self) {
+        self.restrained_until = Some(Moment::now().saturating_add(RESTRAINT));
+    }
+
+    /// Gives a connection that works to the first request that waits, or else keeps it.
+    fn put(&mut self, mut connection: Connection) {
+        connection.place = Arc::clone(&self.places);
+        while let Some(waiter) = self.waiting.pop_front() {
+            match waiter.send(Ok(connection)) {
+                Err(Ok(unwanted)) => connection = unwanted,
+                _ => return,
+            }
+        }
+        if self.idle.len() < CONNECTIONS {
+            self.idle.push(connection);
+        }
+    }
+}
+
+type Answer = Result<Reply, Failure>;
+
+async fn execute(connection: &mut MySqlConnection, sql: &str) -> Answer {
+    let mut reply = Reply { sent_at: Moment::now(), rows: Vec::new(), count: 0, insert_id: 0, earlier: None };
+    // Text without arguments takes one round trip, and leaves no prepared statement in the server.
+    let mut parts = connection.fetch_many(sql);
+    while let Some(part) = parts.try_next().await? {
+        match part {
+            Either::Left(end) => {
+                reply.count = end.rows_affected();
+                reply.insert_id = end.last_insert_id();
+            }
+            Either::Right(row) => reply.rows.push(row),
+        }
+    }
+    Ok(reply)
+}

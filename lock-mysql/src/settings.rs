@@ -1,0 +1,187 @@
+//! The settings that each login sets and reads, so that none of them lets two clients hold a lock unnoticed.
+
+use std::collections::HashMap;
+
+use futures_util::TryStreamExt;
+use lock_core::ErrorKind::{self, Rejected, Unavailable};
+use sqlx::{Executor, MySqlConnection, Row};
+
+use crate::error::{Cause, Failure};
+
+/// Undoes what the server's defaults and `init_connect` may have done to the session:
+///
+/// - Without `autocommit`, or in an open transaction, a grant would vanish with its connection.
+/// - Without strict mode, the server would cut values that are too long.
+/// - A fixed `timestamp` would stop the clock.
+/// - By default, a statement waits for a row for 50 s, and for a backup for at least a day.
+/// - Above `READ COMMITTED`, a statement also locks the gaps between rows, and so delays other keys.
+const SESSION: &str = "\
+    SET NAMES utf8mb4, sql_mode = 'STRICT_ALL_TABLES,NO_ENGINE_SUBSTITUTION', autocommit = 1, timestamp = DEFAULT,
+        innodb_lock_wait_timeout = 1, lock_wait_timeout = 1, sql_select_limit = 18446744073709551615,
+        sql_quote_show_create = 1;
+    COMMIT AND NO CHAIN NO RELEASE;
+    SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED";
+
+/// Each row has a name and a value. A server leaves out the names that it does not know.
+const VARIABLES: &str = "\
+    SHOW VARIABLES WHERE Variable_name IN ('version', 'read_only', 'innodb_read_only', 'log_bin', 'binlog_format',
+        'sync_binlog', 'innodb_flush_log_at_trx_commit', 'wsrep_on', 'group_replication_single_primary_mode');
+    SHOW GLOBAL STATUS WHERE Variable_name IN ('Slaves_running', 'Rpl_semi_sync_master_status',
+        'Rpl_semi_sync_source_status')";
+
+/// What a login has found out about the server and the table.
+#[derive(Clone, Debug, Default)]
+pub struct Settings {
+    variables: HashMap<String, String>,
+    /// Whether the server applies the changes of another one. `None` if this user may not ask.
+    is_replica: Option<bool>,
+    /// The table's `CREATE TABLE`, or why it cannot be read.
+    table: Option<Result<String, Failure>>,
+}
+
+impl Settings {
+    /// Prepares the session of a new connection, and reads the settings.
+    pub(crate) async fn read(connection: &mut MySqlConnection, table: &str) -> Result<Self, Failure> {
+        let mut settings = Self::default();
+        let sql = format!("{SESSION}; {VARIABLES}; SHOW CREATE TABLE {table}");
+        let mut rows = connection.fetch(sql.as_str());
+        let end = loop {
+            match rows.try_next().await {
+                Ok(Some(row)) => settings.variables.insert(row.try_get_unchecked(0)?, row.try_get_unchecked(1)?),
+                Ok(None) => break Ok(()),
+                Err(error) => break Err(Failure::from(error)),
+            };
+        };
+        drop(rows);
+        settings.table = match end {
+            Ok(()) => settings.variables.remove(table).map(Ok),
+            Err(failure) if failure.is_broken() || settings.variables.is_empty() => return Err(failure),
+            Err(failure) => Some(Err(failure)),
+        };
+        settings.is_replica = match settings.get("Slaves_running") {
+            Some(count) => Some(count != "0"),
+            None => is_mysql_replica(connection).await?,
+        };
+        Ok(settings)
+    }
+
+    /// The value of a variable that the login has read.
+    #[must_use]
+    pub fn get(&self, name: &str) -> Option<&str> {
+        self.variables.get(name).map(String::as_str)
+    }
+
+    /// Whether the server applies the changes of another one. `None` if this user may not ask.
+    #[must_use]
+    pub const fn is_replica(&self) -> Option<bool> {
+        self.is_replica
+    }
+
+    /// The setting with which a crash can undo a commit, and its value.
+    #[must_use]
+    pub fn lossy_setting(&self) -> Option<String> {
+        let unless = |name: &str, safe: &[&str]| {
+            let value = self.get(name).unwrap_or_default();
+            (!safe.contains(&value)).then(|| format!("{name}={value}"))
+        };
+        // After a crash, the server rolls back what its binary log lacks.
+        let binary_log = unless("sync_binlog", &["1"]).filter(|_| self.is_on("log_bin"));
+        unless("innodb_flush_log_at_trx_commit", &["1", "3"]).or(binary_log)
+    }
+
+    /// Whether a variable is there, and is not off.
+    #[must_use]
+    pub fn is_on(&self, name: &str) -> bool {
+        self.get(name).is_some_and(|value| value != "OFF")
+    }
+
+    /// Why the locks refuse this server, and what to do about it.
+    #[must_use]
+    pub fn refusal(&self) -> Option<(String, String)> {
+        let (_, problem, advice) = self.check_server().err()?.cause.diagnose();
+        Some((problem, advice.to_string()))
+    }
+
+    /// Refuses a server on which two clients could hold a lock.
+    pub(crate) fn check_server(&self) -> Result<(), Failure> {
+        const ONE_WRITER: &str = "keep the locks on a MySQL or MariaDB server that is the only writer of its data";
+
+        let version = self.get("version").unwrap_or_default().to_lowercase();
+        if let Some(other) = ["TiDB", "Vitess"].iter().find(|name| version.contains(&name.to_lowercase())) {
+            return refuse(Rejected, &format!("is {other}, which locks rows in another way"), ONE_WRITER);
+        }
+        if self.is_on("wsrep_on") {
+            return refuse(Rejected, "is a node of Galera (wsrep_on), which has several writers", ONE_WRITER);
+        }
+        if self.get("group_replication_single_primary_mode") == Some("OFF") {
+            return refuse(Rejected, "has Group Replication with several primaries", ONE_WRITER);
+        }
+        if self.is_on("read_only") || self.is_on("innodb_read_only") {
+            return Err(Cause::ReadOnly.into());
+        }
+        if self.is_replica == Some(true) {
+            let advice = "connect to the primary; if this is the primary, stop its replication from other servers";
+            return refuse(Unavailable, "is a writable replica, so its source may grant the same locks", advice);
+        }
+        if self.is_on("log_bin") && self.get("binlog_format") == Some("STATEMENT") {
+            let problem = "has binlog_format=STATEMENT, so its replicas would decide again who gets a lock";
+            return refuse(Rejected, problem, "set binlog_format to ROW or MIXED");
+        }
+        Ok(())
+    }
+
+    /// Refuses a table that is missing, or that somebody has defined differently.
+    pub(crate) fn check_table(&self) -> Result<(), Failure> {
+        const ADVICE: &str = "stop the clients and drop the table, so that it is created again, or use another prefix";
+
+        let definition = self.table.clone().unwrap_or_else(|| Err(Cause::NoTable.into()))?;
+        let has = |part| definition.contains(part);
+        let flaw = if !has("\n) ENGINE=InnoDB") {
+            "its engine is not InnoDB"
+        } else if !has("`name` varbinary(512) ") {
+            "`name` is not VARBINARY(512), so different keys may count as equal"
+        } else if !has("PRIMARY KEY (`name`)") || has("UNIQUE KEY") {
+            "`name` is not its only unique key"
+        } else if has("AUTO_INCREMENT") {
+            "a column with AUTO_INCREMENT would replace the fencing token in the reply"
+        } else {
+            return Ok(());
+        };
+        refuse(Rejected, &format!("has a table of the locks that is unsafe: {flaw}"), ADVICE)
+    }
+}
+
+/// MySQL answers this only to a user with the permission `REPLICATION CLIENT`.
+async fn is_mysql_replica(connection: &mut MySqlConnection) -> Result<Option<bool>, Failure> {
+    match connection.fetch_all("SHOW REPLICA STATUS").await.map_err(Failure::from) {
+        Ok(channels) => Ok(Some(channels.iter().any(|channel| {
+            channel.try_get_unchecked::<&str, _>("Replica_SQL_Running").is_ok_and(|running| running == "Yes")
+        }))),
+        Err(failure) if failure.is_broken() => Err(failure),
+        Err(_refused) => Ok(None),
+    }
+}
+
+fn refuse(kind: ErrorKind, problem: &str, advice: &'static str) -> Result<(), Failure> {
+    Err(Cause::Unsafe { kind, problem: problem.to_owned(), advice }.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The private servers of the tests can be neither.
+    #[test]
+    fn clusters_with_several_writers_are_refused_by_name() {
+        let problem = |name: &str, value: &str| {
+            let settings = Settings { variables: [(name.into(), value.into())].into(), ..Settings::default() };
+            settings.check_server().err().map(|failure| failure.explain("db", "connect").to_string())
+        };
+        assert!(problem("wsrep_on", "ON").unwrap().contains("Galera"));
+        assert!(problem("group_replication_single_primary_mode", "OFF").unwrap().contains("several primaries"));
+        assert!(problem("version", "8.0.11-TiDB-v8.5.0").unwrap().contains("TiDB"));
+        assert!(problem("version", "8.0.40-Vitess").unwrap().contains("Vitess"));
+        assert_eq!(problem("wsrep_on", "OFF"), None);
+        assert_eq!(problem("group_replication_single_primary_mode", "ON"), None);
+    }
+}
