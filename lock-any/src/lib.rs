@@ -37,7 +37,7 @@ pub use lock_core::{
     Result, Secrets, Watch,
 };
 
-/// Connects to the store that `url` names, with the default options. In PostgreSQL it creates missing tables.
+/// Connects to the store that `url` names, with the default options. In a database it creates missing tables.
 ///
 /// # Errors
 ///

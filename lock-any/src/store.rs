@@ -7,6 +7,8 @@ pub mod kubernetes;
 #[cfg(feature = "local")]
 pub mod local;
 mod login;
+#[cfg(feature = "mysql")]
+pub mod mysql;
 pub mod password;
 #[cfg(feature = "postgres")]
 pub mod postgres;
@@ -65,6 +67,8 @@ pub enum Kind {
     ZooKeeper(zookeeper::ZooKeeper),
     #[cfg(feature = "kubernetes")]
     Kubernetes(kubernetes::Kubernetes),
+    #[cfg(feature = "mysql")]
+    MySql(mysql::MySql),
 }
 
 impl Kind {
@@ -91,6 +95,8 @@ impl Kind {
             "zookeeper" => zookeeper::ZooKeeper::read(url, *limits).map(Self::ZooKeeper),
             #[cfg(feature = "kubernetes")]
             "kubernetes" => kubernetes::Kubernetes::read(url, *limits).map(Self::Kubernetes),
+            #[cfg(feature = "mysql")]
+            "mysql" => mysql::MySql::read(url, *limits).map(Self::MySql),
             _ => Err(missing_feature(feature)),
         }
     }
@@ -121,6 +127,8 @@ impl Kind {
             Self::ZooKeeper(zookeeper) => zookeeper.connect().await,
             #[cfg(feature = "kubernetes")]
             Self::Kubernetes(kubernetes) => kubernetes.connect().await,
+            #[cfg(feature = "mysql")]
+            Self::MySql(mysql) => mysql.connect().await,
         }
     }
 }

@@ -12,6 +12,8 @@ mod kubernetes;
 #[cfg(feature = "local")]
 mod local;
 mod lock;
+#[cfg(feature = "mysql")]
+mod mysql;
 #[cfg(feature = "etcd")]
 mod plain_text;
 #[cfg(feature = "postgres")]
@@ -110,6 +112,8 @@ async fn check_servers(store: &Store, backend: Option<&dyn Backend>) -> (Vec<Fin
         Kind::Kubernetes(kind) => {
             (kubernetes::check(kind.connected.as_ref(), kind.options.clock_margin).await, kubernetes::STRATEGIES)
         }
+        #[cfg(feature = "mysql")]
+        Kind::MySql(kind) => (mysql::check(kind).await, mysql::STRATEGIES),
         _ => unreachable!("the URL of any other store has been refused"),
     }
 }

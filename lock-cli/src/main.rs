@@ -21,12 +21,13 @@
     feature = "etcd",
     feature = "kubernetes",
     feature = "local",
+    feature = "mysql",
     feature = "postgres",
     feature = "redis",
     feature = "zookeeper"
 )))]
 compile_error!(
-    "hasp needs a store; add --features with one or more of: etcd, kubernetes, local, postgres, redis, zookeeper"
+    "hasp needs a store; add --features with one or more of: etcd, kubernetes, local, mysql, postgres, redis, zookeeper"
 );
 
 mod acquire;

@@ -51,7 +51,7 @@ impl Store {
             let (source, limit) = (sources.password, LIMIT / 1024);
             return Err(Failure::usage(format!("the password in {source} is larger than {limit} KiB; correct it")));
         }
-        if urls.iter().any(|url| url.is_tls || url.scheme == Scheme::Postgres) {
+        if urls.iter().any(|url| url.is_tls || matches!(url.scheme, Scheme::Postgres | Scheme::MySql)) {
             system_cas::check()?;
         }
         let kind = check_feature(if is_redlock { Scheme::Redis } else { urls[0].scheme })
@@ -191,10 +191,11 @@ fn is_refused_login(error: &Error) -> bool {
 
 /// Refuses a store that this program lacks, even if `lock-any` has it.
 fn check_feature(scheme: Scheme) -> Result<(), String> {
-    const FEATURES: [(&str, bool); 6] = [
+    const FEATURES: [(&str, bool); 7] = [
         ("etcd", cfg!(feature = "etcd")),
         ("kubernetes", cfg!(feature = "kubernetes")),
         ("local", cfg!(feature = "local")),
+        ("mysql", cfg!(feature = "mysql")),
         ("postgres", cfg!(feature = "postgres")),
         ("redis", cfg!(feature = "redis")),
         ("zookeeper", cfg!(feature = "zookeeper")),

@@ -26,8 +26,8 @@ const ENCODE: &str = "percent-encode special characters in the password (`%23` f
 
 const FORMS: &str = "write redis://HOST, redis+unix:///PATH, redis-cluster://HOST,HOST, \
                      redis-sentinel://HOST,HOST/MASTER, redlock:URL,URL,URL, etcd://HOST,HOST, \
-                     zookeeper://HOST,HOST/PATH, postgres://HOST/DATABASE, kubernetes:NAMESPACE, local or \
-                     local:DIRECTORY";
+                     zookeeper://HOST,HOST/PATH, postgres://HOST/DATABASE, mysql://HOST/DATABASE, \
+                     kubernetes:NAMESPACE, local or local:DIRECTORY";
 
 /// The parameters for user and password in the URL of a socket, which has no place for them before the host.
 const USER: &str = "user";
@@ -158,6 +158,7 @@ impl Url {
         // `hasp run` passes the URL to its command, which may run an older `hasp` that does not know the aliases.
         let name = match scheme {
             Scheme::ZooKeeper if !is_tls => "zookeeper",
+            Scheme::MySql if name.contains('+') => "mysql",
             _ if name.starts_with("postgresql+") => "postgresql",
             _ => name,
         };
@@ -188,7 +189,7 @@ impl Url {
             let value = match (&*name, self.scheme) {
                 _ if is_login(&name) => value,
                 // On these stores, no existing lock has a prefix that cleaning would change, so cleaning is safe.
-                ("prefix", Scheme::Local | Scheme::Postgres | Scheme::ZooKeeper) => input::clean(value),
+                ("prefix", Scheme::Local | Scheme::MySql | Scheme::Postgres | Scheme::ZooKeeper) => input::clean(value),
                 ("prefix", _) => as_written("the prefix", input::without_line_end(value)),
                 ("schema", _) => as_written("the schema", value),
                 _ => input::clean(value),
@@ -368,11 +369,10 @@ impl Url {
 
     /// The URL without the password, and valid in any working directory.
     pub fn for_command(&self) -> String {
+        const FILES: &str = "sslrootcert sslcert sslkey ssl-ca sslca ssl-cert ssl-key socket passfile kubeconfig";
+
         let mut url = self.clone();
-        let files = url
-            .parameters
-            .iter_mut()
-            .filter(|(name, _)| ["sslrootcert", "sslcert", "sslkey", "passfile", "kubeconfig"].contains(&&**name));
+        let files = url.parameters.iter_mut().filter(|(name, _)| FILES.split(' ').any(|file| file == name));
         for (_, file) in files.filter(|(_, file)| file != "system") {
             if let Ok(absolute) = path::absolute(&*file) {
                 *file = absolute.to_string_lossy().into_owned();

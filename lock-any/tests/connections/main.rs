@@ -9,6 +9,8 @@ mod client;
 mod etcd;
 #[cfg(feature = "kubernetes")]
 mod kubernetes;
+#[cfg(feature = "mysql")]
+mod mysql;
 #[cfg(feature = "postgres")]
 mod postgres;
 mod redis;
@@ -112,6 +114,8 @@ const WAYS: &[&[Way]] = &[
     zookeeper::WAYS,
     #[cfg(feature = "postgres")]
     postgres::WAYS,
+    #[cfg(feature = "mysql")]
+    mysql::WAYS,
     #[cfg(feature = "etcd")]
     etcd::WAYS,
     #[cfg(feature = "kubernetes")]

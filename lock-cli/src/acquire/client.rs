@@ -59,6 +59,8 @@ impl Client {
             Kind::Redis(_) | Kind::Redlock(_) => !self.locks.backend().guarantees().fair,
             #[cfg(feature = "postgres")]
             Kind::Postgres(_) => true,
+            #[cfg(feature = "mysql")]
+            Kind::MySql(_) => true,
             _ => false,
         }
     }

@@ -32,6 +32,7 @@ The URL of the store that keeps the locks:
   etcd://HOST,HOST                an etcd cluster
   zookeeper://HOST,HOST/PATH      a ZooKeeper ensemble, with an optional chroot
   postgres://HOST/DATABASE        a PostgreSQL server, also 'host=HOST dbname=DATABASE'
+  mysql://HOST/DATABASE           a MySQL server, also mariadb://
   kubernetes:NAMESPACE            Leases, if hasp has the feature kubernetes
 
 Example: --store 'redis://app:PASSWORD@10.0.0.1/0?prefix=jobs:'
@@ -53,6 +54,9 @@ With ?min-replicas=1, a lock on Redis counts only when a replica has it, which m
 
 In PostgreSQL, locks are rows of a table, which hasp creates on its first use. ?prefix=jobs changes its name to \
 jobs_lease, and ?schema=NAME its schema. Add ?pooler=true if PgBouncer is in front of the server.
+
+MySQL and MariaDB have such a table too, and ?prefix. ?ssl-mode=verify_identity demands TLS and checks the server, \
+and ?socket=PATH names a Unix socket.
 
 hasp connects to Kubernetes like kubectl, or as the pod's service account. ?kubeconfig=FILE and ?context=NAME choose \
 the cluster, and ?clock-margin=5s is how far the clocks of its API servers may differ.

@@ -25,6 +25,8 @@ mod loss;
 mod messages;
 mod migrate;
 mod modes;
+#[cfg(feature = "mysql")]
+mod mysql;
 mod nested;
 #[cfg(feature = "kubernetes")]
 mod on_kubernetes;

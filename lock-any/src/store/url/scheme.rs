@@ -15,6 +15,7 @@ pub enum Scheme {
     ZooKeeper,
     Postgres,
     Kubernetes,
+    MySql,
 }
 
 impl Scheme {
@@ -37,7 +38,9 @@ impl Scheme {
             "kubernetes" => (Self::Kubernetes, PLAIN),
             // The parameter `sslmode` asks for TLS.
             "postgres" | "postgresql" => (Self::Postgres, PLAIN),
+            "mysql" | "mariadb" => (Self::MySql, PLAIN),
             // SQLAlchemy adds the name of its client library.
+            _ if name.starts_with("mysql+") || name.starts_with("mariadb+") => (Self::MySql, PLAIN),
             _ if name.starts_with("postgresql+") => (Self::Postgres, PLAIN),
             _ => return None,
         })
@@ -53,6 +56,7 @@ impl Scheme {
             Self::Postgres => "postgres",
             Self::ZooKeeper => "zookeeper",
             Self::Kubernetes => "kubernetes",
+            Self::MySql => "mysql",
         }
     }
 
@@ -64,6 +68,7 @@ impl Scheme {
             Self::Etcd => 2379,
             Self::ZooKeeper => 2181,
             Self::Postgres => 5432,
+            Self::MySql => 3306,
         }
     }
 }
