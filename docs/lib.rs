@@ -63,6 +63,9 @@ mod zookeeper {}
 #[doc = include_str!("stores/postgres.md")]
 mod postgres {}
 
+#[doc = include_str!("stores/mysql.md")]
+mod mysql {}
+
 #[cfg(feature = "kubernetes")]
 #[doc = include_str!("stores/kubernetes.md")]
 mod kubernetes {}

@@ -17,6 +17,7 @@ const STRATEGIES: &[(&str, Guarantees)] = &[
     ("zookeeper::ZooKeeper", lock_zookeeper::ZooKeeper::GUARANTEES),
     ("postgres::Lease", lock_postgres::Lease::GUARANTEES),
     ("postgres::Advisory", lock_postgres::Advisory::GUARANTEES),
+    ("mysql::MySql", lock_mysql::MySql::GUARANTEES),
     ("kubernetes::Kubernetes", lock_kubernetes::Kubernetes::GUARANTEES),
 ];
 

@@ -19,6 +19,7 @@ fn each_page_has_all_options_of_its_strategy_with_their_defaults() {
     check_options("stores/etcd.md", "lock_etcd::EtcdOptions", &lock_etcd::EtcdOptions::new());
     check_options("stores/zookeeper.md", "lock_zookeeper::ZooKeeperOptions", &lock_zookeeper::ZooKeeperOptions::new());
     check_options("stores/postgres.md", "lock_postgres::LeaseOptions", &lock_postgres::LeaseOptions::new());
+    check_options("stores/mysql.md", "lock_mysql::MySqlOptions", &lock_mysql::MySqlOptions::new());
     #[cfg(feature = "kubernetes")]
     check_options(
         "stores/kubernetes.md",
