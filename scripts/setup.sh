@@ -56,7 +56,6 @@ find_missing() {
             mysql)
                 # The package mariadb-server would also create a database and a service.
                 is_named HASP_MYSQLD || has mariadbd || [ -x /usr/sbin/mariadbd ] || lacks MariaDB mariadb-server-core
-                is_set HASP_MYSQLD || has mariadb || lacks "MariaDB's client" mariadb-client-core
                 ;;
             pgbouncer)
                 is_named HASP_PGBOUNCER || has pgbouncer || [ -x /usr/sbin/pgbouncer ] || lacks PgBouncer pgbouncer

@@ -154,7 +154,7 @@ fn a_command_builds_the_clients_of_its_strategies() {
         ("faults --strategy mysql", ""),
     ] {
         let machine = Machine::with(&["redis-server"]);
-        for program in ["initdb", "postgres", "pgbouncer", "mariadbd", "mariadb"] {
+        for program in ["initdb", "postgres", "pgbouncer", "mariadbd"] {
             machine.script(program, "exit 1");
         }
         let run = machine.x(arguments);

@@ -12,14 +12,15 @@ Examples:
 
 Run it once after an upgrade, as the owner of the tables, and with the ?schema and
 ?prefix of your clients. Locks may stay held, and older clients keep working.
-`hasp doctor` says whether it is due. The other stores need no migration.
+`hasp doctor` says whether it is due. In MySQL it only creates a missing table.
+The other stores need no migration.
 
 Exit codes:
   0   the store is up to date
   64  wrong usage
   69  the store cannot be reached, or refuses the request";
 
-/// Create or update the tables and functions in PostgreSQL
+/// Create or update the tables and functions in a database
 #[derive(Debug, Args)]
 #[command(after_long_help = HELP)]
 pub(crate) struct Options {
@@ -37,6 +38,10 @@ pub(crate) fn run(options: &Options) -> Result<u8, Failure> {
         match &store.kind {
             #[cfg(feature = "postgres")]
             lock_any::store::Kind::Postgres(store) => postgres::migrate(store, due).await?,
+            #[cfg(feature = "mysql")]
+            lock_any::store::Kind::MySql(store) => {
+                tracing::info!("the table {}_lease is up to date", store.options.prefix);
+            }
             _ => tracing::info!("this store needs no migration"),
         }
         Ok(0)

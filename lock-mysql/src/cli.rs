@@ -5,7 +5,7 @@ use lock_core::Result;
 
 use crate::MySqlOptions;
 use crate::server::{Server, Source};
-pub use crate::settings::Settings;
+pub use crate::settings::{Role, Settings};
 
 /// Reads the settings of the server, even of one that the locks refuse.
 pub async fn settings(url: &str, options: &MySqlOptions) -> Result<Settings> {

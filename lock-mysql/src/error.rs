@@ -16,10 +16,10 @@ const DEADLOCK: u16 = 1213;
 const LOCK_WAIT: u16 = 1205;
 /// The last one is how our statements refuse an administrator, whom the server would let write.
 const READ_ONLY: &[u16] = &[1290, 1792, 1836, 1036, 1690];
-/// A shutdown, `KILL` on MariaDB, and `wait_timeout` on MySQL.
-const CLOSED: &[u16] = &[1053, 1927, 4031];
-/// `KILL QUERY`, a statement timeout, a failed commit, and a proxy whose server did not answer.
-const INTERRUPTED: &[u16] = &[1317, 1969, 3024, 1180, 2002, 2003, 2006, 2013, 9001, 9002];
+/// A shutdown, `KILL` on MariaDB, `wait_timeout` on MySQL, and errors of the network.
+const CLOSED: &[u16] = &[1053, 1927, 4031, 1158, 1159, 1160, 1161];
+/// `KILL QUERY`, a statement timeout, failed commits, and a proxy whose server did not answer.
+const INTERRUPTED: &[u16] = &[1317, 1969, 3024, 1180, 3100, 3101, 2002, 2003, 2006, 2013, 9001, 9002];
 const NO_CONNECTION_LEFT: &[u16] = &[1040, 1203, 1226, 1135];
 const FULL: &[u16] = &[1021, 1114];
 /// A wrong password, an expired one, a locked account, and a host without an account.
@@ -27,6 +27,7 @@ const LOGIN: &[u16] = &[1045, 1698, 1820, 1862, 3118, 4151, 1130];
 const PERMISSION: &[u16] = &[1044, 1142, 1143];
 const NO_DATABASE: u16 = 1049;
 const HOST_BLOCKED: u16 = 1129;
+const OFFLINE: u16 = 3032;
 const NEEDS_TLS: u16 = 3159;
 
 /// A request or a login that has failed.
@@ -193,7 +194,7 @@ fn diagnose_client(error: &sqlx::Error) -> (ErrorKind, String, Advice) {
             (Rejected, format!("failed the TLS handshake ({error})"), advice)
         }
         sqlx::Error::Io(error) => {
-            let advice = "check the address, the network, and that the server runs";
+            let advice = "check the address and any paths in it, the network, and that the server runs";
             (Unavailable, format!("cannot be reached, or has closed the connection ({error})"), advice.into())
         }
         sqlx::Error::Tls(error) | sqlx::Error::Configuration(error) => {
@@ -221,6 +222,7 @@ fn diagnose_number(number: u16) -> (ErrorKind, Advice) {
         _ if is(NO_CONNECTION_LEFT) => (Unavailable, "raise max_connections, or the limits of this user"),
         _ if is(FULL) => (Rejected, "free some space on its disk"),
         LOCK_WAIT | DEADLOCK => (Unavailable, "end the transaction or the backup that blocks the table of the locks"),
+        OFFLINE => (Unavailable, "wait for the end of its maintenance"),
         NO_DATABASE => (Rejected, "create the database, or correct its name in the URL"),
         HOST_BLOCKED => (Unavailable, "run TRUNCATE performance_schema.host_cache, or FLUSH HOSTS on MariaDB"),
         NEEDS_TLS => (Rejected, "enable the feature `tls`, and write ?ssl-mode=required or verify_identity"),

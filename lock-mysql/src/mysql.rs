@@ -6,18 +6,18 @@
 //!
 //! Each step is one statement, and InnoDB locks the row while it runs. Only the server's clock ends a lease.
 
-use std::collections::BTreeMap;
+mod batch;
+
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use lock_core::backend::wait::{self, Attempt};
 use lock_core::backend::{
     Backend, Claim, Exclusion, Expiry, Fencing, Grant, Guarantees, Inspection, NodeFailure, OwnerCheck, Renew, Renewal,
     Stop, Undone, WakeUp, async_trait,
 };
 use lock_core::cli::RECORD_SEPARATOR;
-use lock_core::{Effect, Error, ErrorKind, FencingToken, LockKey, Release, Result};
+use lock_core::{Error, FencingToken, LockKey, Release, Result};
 use sqlx::mysql::MySqlRow;
 use sqlx::{MySqlPool, Row};
 
@@ -41,15 +41,13 @@ pub struct MySql {
     table: Arc<Table>,
     creates_table: bool,
     guarantees: Guarantees,
-    /// Each grant has a clone, so the number of references shows whether a lock may need the connections.
-    in_use: Arc<Arc<()>>,
 }
 
 impl MySql {
     async fn attempt(&self, claim: &Claim, ttl: Duration) -> Result<Option<Grant>, Failure> {
         let table = &self.table;
         let name = Hex(claim.key.as_str().as_bytes());
-        let id = id_of(claim);
+        let id = format!("'{}'", id_of(claim));
         let label = claim.label.as_ref().map_or_else(|| "NULL".to_owned(), |label| Hex(label.as_bytes()).to_string());
         let micros = ttl.as_micros();
         let is_free = format!("(claim = '' OR expires <= {NOW})");
@@ -75,16 +73,15 @@ impl MySql {
         };
         table.note_grant();
         let grant = Grant::new(claim.clone(), sent_at, ttl).with_fencing_token(token);
-        Ok(Some(grant.with_state(Arc::<()>::clone(&self.in_use))))
+        Ok(Some(grant.with_state(table.pool.new_user())))
     }
 
-    /// Renews grants that ask for the same ttl. The reply counts those that were still held.
-    async fn extend(&self, grants: &[&Grant], ttl: Duration, is_last: bool) -> Result<Reply, Failure> {
+    /// Renews the leases in `rows`. The reply counts those that were still held.
+    async fn extend(&self, rows: &str, ttl: Duration, is_last: bool) -> Result<Reply, Failure> {
         let end = format!("{NOW} + {}", ttl.as_micros());
         // A renewal that arrives late must not undo a longer one.
         let expires = if is_last { end } else { format!("GREATEST(expires, {end})") };
-        let rows = grants.iter().map(|grant| row_of(grant)).collect::<Vec<_>>().join(" OR ");
-        self.update(Request::Renewal, &format!("expires = {expires}"), &rows).await
+        self.update(Request::Renewal, &format!("expires = {expires}"), rows).await
     }
 
     /// Ends the lease in `row`.
@@ -109,28 +106,30 @@ impl MySql {
     }
 
     /// Reads `columns` of those of `rows` that are held.
-    async fn select(&self, columns: &str, rows: &str) -> Result<Vec<MySqlRow>, Failure> {
+    async fn select(&self, request: Request, columns: &str, rows: &str) -> Result<Vec<MySqlRow>, Failure> {
         let table = &self.table;
-        let sql =
-            format!("SELECT {columns} FROM {table} WHERE {WRITABLE} AND claim <> '' AND expires > {NOW} AND {rows}");
-        Ok(table.send(Request::Read, sql).await?.rows)
+        let sql = format!(
+            "SELECT {columns} FROM {table} FORCE INDEX (PRIMARY)
+             WHERE {WRITABLE} AND claim <> '' AND expires > {NOW} AND {rows}"
+        );
+        Ok(table.send(request, sql).await?.rows)
     }
 }
 
-/// The claim's id as a literal. It is stored as text, so that people can read the table.
+/// What the column `claim` has. It is text, so that people can read the table.
 fn id_of(claim: &Claim) -> String {
-    format!("'{:032x}'", claim.id.bits())
+    format!("{:032x}", claim.id.bits())
 }
 
-/// The condition for the row of `key`, while it has this claim and this token. A late acquire may bring back a claim
-/// with a new token, and a server that has lost a commit may give its token to another claim.
-fn row_with(key: &LockKey, id: &str, token: Option<FencingToken>) -> String {
-    let name = Hex(key.as_str().as_bytes());
-    format!("(name = {name} AND claim = {id} AND token = {})", token.map_or(0, FencingToken::value))
+/// The condition for the row `name`, while it has this claim and this token. A late acquire may bring back a claim with
+/// a new token, and a server that has lost a commit may give its token to another claim.
+fn row_with(name: &[u8], claim: &[u8], token: Option<FencingToken>) -> String {
+    let token = token.map_or(0, FencingToken::value);
+    format!("(name = {} AND claim = {} AND token = {token})", Hex(name), Hex(claim))
 }
 
 fn row_of(grant: &Grant) -> String {
-    row_with(&grant.claim.key, &id_of(&grant.claim), grant.fencing_token)
+    row_with(grant.claim.key.as_str().as_bytes(), id_of(&grant.claim).as_bytes(), grant.fencing_token)
 }
 
 #[async_trait]
@@ -175,16 +174,7 @@ impl Backend for MySql {
     }
 
     async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
-        let mut groups = BTreeMap::<_, Vec<usize>>::new();
-        for (position, renew) in batch.iter().enumerate() {
-            groups.entry((renew.ttl, renew.last)).or_default().push(position);
-        }
-        let renewals = groups.into_iter().map(|((ttl, is_last), positions)| async move {
-            let grants: Vec<_> = positions.iter().map(|&position| batch[position].grant).collect();
-            positions.into_iter().zip(self.renew_alike(&grants, ttl, is_last).await)
-        });
-        let answers: BTreeMap<_, _> = join_all(renewals).await.into_iter().flatten().collect();
-        answers.into_values().collect()
+        batch::renew(self, batch).await
     }
 
     async fn release(&self, grant: &Grant) -> Result<Release> {
@@ -198,7 +188,7 @@ impl Backend for MySql {
     }
 
     async fn abandon(&self, claim: &Claim) -> Result<Undone> {
-        let row = format!("name = {} AND claim = {}", Hex(claim.key.as_str().as_bytes()), id_of(claim));
+        let row = format!("name = {} AND claim = '{}'", Hex(claim.key.as_str().as_bytes()), id_of(claim));
         let _: Release = self.end(&row).await.map_err(self.failed("abandon", &claim.key))?;
         // The server runs a request that it has received, even if its client has closed the connection.
         Ok(Undone::MayStillLand)
@@ -207,7 +197,7 @@ impl Backend for MySql {
     async fn inspect(&self, key: &LockKey) -> Result<Inspection> {
         let columns = format!("claim, token, label, expires - {NOW} AS remaining");
         let row = format!("name = {}", Hex(key.as_str().as_bytes()));
-        let found = match self.select(&columns, &row).await {
+        let found = match self.select(Request::Read, &columns, &row).await {
             Ok(rows) => rows.first().map_or_else(|| Ok(Inspection::default()), inspection_of),
             // The record of a run is gone with the table. So `once` goes on to its claim, which may create the table.
             Err(failure) if self.is_dropped(&failure) && key.as_str().contains(RECORD_SEPARATOR) => {
@@ -222,7 +212,8 @@ impl Backend for MySql {
         // No byte of UTF-8 is 0xff.
         let after = [prefix.as_bytes(), &[0xff]].concat();
         let range = format!("name >= {} AND name < {}", Hex(prefix.as_bytes()), Hex(&after));
-        let rows = self.select("name", &range).await.map_err(|failure| self.failed_read("list", &failure))?;
+        let rows =
+            self.select(Request::Read, "name", &range).await.map_err(|failure| self.failed_read("list", &failure))?;
         // A name that is no key was not written by a lock.
         Ok(rows.iter().filter_map(|row| LockKey::new(row.try_get_unchecked::<&str, _>("name").ok()?).ok()).collect())
     }
@@ -233,14 +224,12 @@ impl Backend for MySql {
 
     async fn force_release_seen(&self, key: &LockKey, seen: &Inspection) -> Result<Release> {
         let Some(holder) = seen.holder.as_ref().filter(|_| seen.held) else { return Ok(Release::NotHeld) };
-        let row = row_with(key, &Hex(holder.as_bytes()).to_string(), seen.fencing_token);
+        let row = row_with(key.as_str().as_bytes(), holder.as_bytes(), seen.fencing_token);
         self.end(&row).await.map_err(self.failed("force_release", key))
     }
 
     async fn close(&self) -> Result<()> {
-        if Arc::strong_count(&*self.in_use) == 1 {
-            self.table.pool.log_out().await;
-        }
+        self.table.pool.log_out_if_unused().await;
         Ok(())
     }
 }
@@ -337,33 +326,7 @@ impl MySql {
             table.open(options.migration).await.map_err(|failure| table.explain(&failure, "connect"))?;
         let node_failure = if lossy_setting.is_some() { NodeFailure::LosesLocks } else { NodeFailure::KeepsLocks };
         let guarantees = Guarantees { node_failure, request_limit: options.request_limit, ..Self::GUARANTEES };
-        Ok(Self { table, creates_table: options.migration, guarantees, in_use: Arc::default() })
-    }
-
-    /// Renews in one request. If a row is blocked or a lock is lost, the reply does not say which one, so each grant is
-    /// then renewed alone.
-    async fn renew_alike(&self, grants: &[&Grant], ttl: Duration, is_last: bool) -> Vec<Result<Renewal>> {
-        let for_all = |error: Error| grants.iter().map(|grant| Err(error.clone().with_key(&grant.claim.key))).collect();
-        let lost =
-            || Error::new(ErrorKind::Lost, Effect::None, NAME, "renew", "the lock has expired or was taken away");
-        let ttl = match self.guarantees.round_ttl(ttl, NAME, "renew") {
-            Ok(ttl) => ttl,
-            Err(error) => return for_all(error),
-        };
-        match self.extend(grants, ttl, is_last).await {
-            Ok(Reply { count, sent_at, .. }) if count == grants.len() as u64 => {
-                vec![Ok(Renewal::new(sent_at, ttl)); grants.len()]
-            }
-            Ok(Reply { count: 0, .. }) => for_all(lost()),
-            Err(failure) if self.is_dropped(&failure) => for_all(lost()),
-            Err(failure) if grants.len() == 1 || !failure.is_blocked() => {
-                for_all(self.table.explain(&failure, "renew"))
-            }
-            Ok(_) | Err(_) => {
-                let alone = grants.chunks(1).map(|grant| Box::pin(self.renew_alike(grant, ttl, is_last)));
-                join_all(alone).await.into_iter().flatten().collect()
-            }
-        }
+        Ok(Self { table, creates_table: options.migration, guarantees })
     }
 
     /// Whether a request has failed because the table is gone, and with it all locks.

@@ -36,7 +36,7 @@ pub struct MySqlOptions {
     pub connect_limit: Duration,
     /// Credentials that the program rotates: a user, a password or certificates; none unless set. Each new connection
     /// uses the latest credentials instead of those of the URL or the pool. After the first successful login, a refused
-    /// login counts as an outage. With a CA, the client insists on TLS and verifies the server.
+    /// login counts as an outage. With a CA, the client verifies the server, unless `ssl-mode` is `disabled`.
     pub secrets: Option<Secrets>,
 }
 

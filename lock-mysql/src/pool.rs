@@ -21,12 +21,16 @@ use crate::MySqlOptions;
 use crate::error::{Cause, Failure};
 use crate::server::{Server, Session, log_out};
 
-/// How many connections a client uses at most. They are opened on demand.
+/// How many working connections a client has at most. They are opened on demand.
 const CONNECTIONS: usize = 5;
 
-/// For this long after a timeout or a failed login, a client opens a connection only if it has none. So the clients do
-/// not use up the connections of a server that is stalled or full.
+/// For this long after a timeout or a failed login, a client opens a connection only if it has none that works. So
+/// the clients do not flood a server that is stalled or full.
 const RESTRAINT: Duration = Duration::from_secs(3);
+
+/// How long a client does not log in after yet another connection has fallen silent, if more than [`CONNECTIONS`] are.
+/// A server whose commits hang accepts logins, and keeps each session even if its client closes it.
+const PAUSE: Duration = Duration::from_secs(10);
 
 /// How long a connection whose request has timed out stays open, in case it answers after all.
 const LONGEST_SILENCE: Duration = Duration::from_secs(60);
@@ -35,7 +39,7 @@ const LONGEST_SILENCE: Duration = Duration::from_secs(60);
 pub(crate) enum Request {
     Read,
     Write,
-    /// A write that goes before all other requests, so that a crowd of them costs no held lock.
+    /// A part of a renewal. It goes before all other requests, so that a crowd of them costs no held lock.
     Renewal,
 }
 
@@ -55,20 +59,28 @@ pub(crate) struct Pool {
     pub(crate) server: Server,
     pub(crate) limit: RequestLimit,
     usual_limit: Duration,
+    /// Each grant has a clone, so the number of references shows whether a lock may need the connections.
+    users: Arc<()>,
     state: Mutex<State>,
 }
 
 #[derive(Default)]
 struct State {
     idle: Vec<Connection>,
-    waiting: VecDeque<oneshot::Sender<Result<Connection, Failure>>>,
+    waiting_renewals: VecDeque<Waiter>,
+    waiting_others: VecDeque<Waiter>,
     /// Each connection and each login has a clone, so the number of references counts them.
     places: Arc<()>,
     /// How often the pool has [started again](Pool::start_again).
     epoch: u64,
     successes: u64,
     restrained_until: Option<Moment>,
+    /// Each connection whose request has timed out has a clone.
+    silent: Arc<()>,
+    paused_until: Option<Moment>,
 }
+
+type Waiter = oneshot::Sender<Result<Connection, Failure>>;
 
 struct Connection {
     raw: MySqlConnection,
@@ -80,7 +92,13 @@ struct Connection {
 impl Pool {
     pub(crate) fn new(server: Server, options: &MySqlOptions) -> Arc<Self> {
         let limit = RequestLimit::new(options.request_limit, options.has_default_request_limit());
-        Arc::new(Self { server, limit, usual_limit: options.request_limit, state: Mutex::default() })
+        Arc::new(Self {
+            server,
+            limit,
+            usual_limit: options.request_limit,
+            users: Arc::default(),
+            state: Mutex::default(),
+        })
     }
 
     /// Keeps the connection of a login that began at `began_at`, unless the table is missing or unsafe.
@@ -111,8 +129,16 @@ impl Pool {
         }
     }
 
-    /// Closes the idle connections.
-    pub(crate) async fn log_out(&self) {
+    /// Returns a value that keeps the connections open while it lives.
+    pub(crate) fn new_user(&self) -> Arc<()> {
+        Arc::clone(&self.users)
+    }
+
+    /// Closes the idle connections, unless a lock may need them. The server might refuse a new login.
+    pub(crate) async fn log_out_if_unused(&self) {
+        if Arc::strong_count(&self.users) > 1 {
+            return;
+        }
         let idle = mem::take(&mut self.state().idle);
         join_all(idle.into_iter().map(|connection| log_out(connection.raw))).await;
     }
@@ -120,12 +146,16 @@ impl Pool {
     /// Fails if there is no connection. Otherwise returns what has become of the statement.
     async fn send_once(self: &Arc<Self>, request: Request, sql: &Arc<str>) -> Result<Answer, Failure> {
         let connection = self.connection(request).await?;
-        let answer = self.send_on(connection, Arc::clone(sql)).await;
-        Ok(if request == Request::Read { answer } else { answer.map_err(Failure::of_write) })
+        let sending = Arc::clone(self).send_on(connection, Arc::clone(sql));
+        if request != Request::Read {
+            return Ok(sending.await.map_err(Failure::of_write));
+        }
+        // A user may cancel a read. It then goes on in its task, because other requests may wait for its connection.
+        Ok(tokio::spawn(sending).await.unwrap_or_else(|ended| Err(sqlx::Error::Io(ended.into()).into())))
     }
 
-    async fn send_on(self: &Arc<Self>, mut connection: Connection, sql: Arc<str>) -> Answer {
-        let pool = Arc::clone(self);
+    async fn send_on(self: Arc<Self>, mut connection: Connection, sql: Arc<str>) -> Answer {
+        let pool = Arc::clone(&self);
         let epoch = self.state().epoch;
         // The future owns the connection. If it is dropped, so is a connection with half a reply in it.
         let mut exchange = Box::pin(async move {
@@ -147,12 +177,13 @@ impl Pool {
             Err(waited) => waited,
         };
         self.note_timeout(epoch);
-        let limit = self.limit.clone();
+        let silent = self.state().count_silent();
         let timed_out_at = Moment::now();
         tokio::spawn(async move {
             if let Ok(Ok(_)) = timeout(LONGEST_SILENCE, exchange).await {
-                limit.note_delay(waited + Moment::now().saturating_duration_since(timed_out_at));
+                self.limit.note_delay(waited + Moment::now().saturating_duration_since(timed_out_at));
             }
+            drop(silent);
         });
         Err(Cause::NoReply(waited).into())
     }
@@ -184,8 +215,8 @@ impl Pool {
                     return Ok(connection);
                 }
                 match request {
-                    Request::Renewal => state.waiting.push_front(sender),
-                    Request::Read | Request::Write => state.waiting.push_back(sender),
+                    Request::Renewal => state.waiting_renewals.push_back(sender),
+                    Request::Read | Request::Write => state.waiting_others.push_back(sender),
                 }
                 state.may_log_in().then(|| Arc::clone(&state.places))
             };
@@ -208,7 +239,7 @@ impl Pool {
         state.restrain();
         // A server that refuses logins may still serve its open connections.
         if state.places_in_use() == 0 {
-            for waiter in state.waiting.drain(..) {
+            while let Some(waiter) = state.next_waiter() {
                 drop(waiter.send(Err(failure.clone())));
             }
         }
@@ -227,7 +258,8 @@ impl Pool {
             state.epoch += 1;
             state.places = Arc::default();
             state.idle.clear();
-            state.waiting.clear();
+            state.waiting_renewals.clear();
+            state.waiting_others.clear();
         }
     }
 
@@ -248,8 +280,22 @@ impl State {
     }
 
     fn may_log_in(&self) -> bool {
-        let is_restrained = self.restrained_until.is_some_and(|until| !until.remaining().is_zero());
-        self.places_in_use() < if is_restrained { 1 } else { CONNECTIONS }
+        let lasts = |until: Option<Moment>| until.is_some_and(|until| !until.remaining().is_zero());
+        let silent = Arc::strong_count(&self.silent) - 1;
+        if silent > CONNECTIONS && lasts(self.paused_until) {
+            return false;
+        }
+        self.places_in_use() < if lasts(self.restrained_until) { 1 } else { CONNECTIONS }
+    }
+
+    /// Counts a connection as silent, while the returned value lives.
+    fn count_silent(&mut self) -> Arc<()> {
+        self.paused_until = Some(Moment::now().saturating_add(PAUSE));
+        Arc::clone(&self.silent)
+    }
+
+    fn next_waiter(&mut self) -> Option<Waiter> {
+        self.waiting_renewals.pop_front().or_else(|| self.waiting_others.pop_front())
     }
 
     fn restrain(&mut self) {
@@ -259,7 +305,7 @@ impl State {
     /// Gives a connection that works to the first request that waits, or else keeps it.
     fn put(&mut self, mut connection: Connection) {
         connection.place = Arc::clone(&self.places);
-        while let Some(waiter) = self.waiting.pop_front() {
+        while let Some(waiter) = self.next_waiter() {
             match waiter.send(Ok(connection)) {
                 Err(Ok(unwanted)) => connection = unwanted,
                 _ => return,

@@ -1,8 +1,9 @@
 //! Where the server is, and how to log in there.
 
-use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
+use std::{fmt, mem};
 
 use lock_core::backend::timeout;
 use lock_core::{Login, Result, Secrets};
@@ -47,6 +48,9 @@ impl Source {
             invalid("the URL has an invalid value", advice)
         })?;
         if url.query_pairs().any(|(name, _)| name == "ssl-ca" || name == "sslca") {
+            if matches!(options.get_ssl_mode(), MySqlSslMode::Disabled) {
+                return Err(invalid("the URL names a CA, but disables TLS", "remove ssl-mode=disabled"));
+            }
             options = verifying(options);
         }
         let host = options.get_host().trim_matches(['[', ']']).to_owned();
@@ -67,8 +71,8 @@ pub(crate) struct Server {
     table: String,
     pub(crate) connect_limit: Duration,
     has_logged_in: AtomicBool,
-    /// Whether the last login has found that a crash can undo a commit.
-    is_lossy: AtomicBool,
+    /// Those of the last login, so that each is logged once.
+    warnings: Mutex<Vec<String>>,
 }
 
 /// A new connection, and what its login has found.
@@ -89,7 +93,7 @@ impl Server {
             table: options.table(),
             connect_limit: options.connect_limit.max(options.request_limit),
             has_logged_in: AtomicBool::new(false),
-            is_lossy: AtomicBool::new(false),
+            warnings: Mutex::default(),
         })
     }
 
@@ -110,13 +114,10 @@ impl Server {
             session.close().await;
             return Err(refusal);
         }
-        let lossy_setting = session.settings.lossy_setting();
-        let was_lossy = self.is_lossy.swap(lossy_setting.is_some(), Ordering::Relaxed);
-        if !was_lossy && let Some(setting) = lossy_setting {
-            tracing::warn!(
-                "the server {} has {setting}, so after a crash it may grant a lock that is still held; set this to 1",
-                self.name()
-            );
+        let warnings = session.settings.warnings();
+        let known = mem::replace(&mut *self.warnings.lock().unwrap_or_else(PoisonError::into_inner), warnings.clone());
+        for warning in warnings.iter().filter(|warning| !known.contains(warning)) {
+            tracing::warn!("the server {} {warning}", self.name());
         }
         Ok(session)
     }

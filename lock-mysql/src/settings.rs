@@ -4,6 +4,7 @@ use std::collections::HashMap;
 
 use futures_util::TryStreamExt;
 use lock_core::ErrorKind::{self, Rejected, Unavailable};
+use sqlx::mysql::MySqlRow;
 use sqlx::{Executor, MySqlConnection, Row};
 
 use crate::error::{Cause, Failure};
@@ -26,17 +27,31 @@ const SESSION: &str = "\
 const VARIABLES: &str = "\
     SHOW VARIABLES WHERE Variable_name IN ('version', 'read_only', 'innodb_read_only', 'log_bin', 'binlog_format',
         'sync_binlog', 'innodb_flush_log_at_trx_commit', 'wsrep_on', 'group_replication_single_primary_mode');
-    SHOW GLOBAL STATUS WHERE Variable_name IN ('Slaves_running', 'Rpl_semi_sync_master_status',
-        'Rpl_semi_sync_source_status')";
+    SHOW GLOBAL STATUS WHERE Variable_name IN ('Slaves_running', 'Slave_heartbeat_period',
+        'Rpl_semi_sync_master_status', 'Rpl_semi_sync_source_status')";
 
 /// What a login has found out about the server and the table.
 #[derive(Clone, Debug, Default)]
 pub struct Settings {
     variables: HashMap<String, String>,
-    /// Whether the server applies the changes of another one. `None` if this user may not ask.
-    is_replica: Option<bool>,
+    role: Role,
     /// The table's `CREATE TABLE`, or why it cannot be read.
     table: Option<Result<String, Failure>>,
+}
+
+/// Whether a server applies the changes of another one, its *source*.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Role {
+    /// It has no source.
+    Primary,
+    /// It does.
+    Replica,
+    /// It has had a source, but does not follow it now. It may have been promoted.
+    StoppedReplica,
+    /// This user may not ask.
+    #[default]
+    Hidden,
 }
 
 impl Settings {
@@ -58,10 +73,7 @@ impl Settings {
             Err(failure) if failure.is_broken() || settings.variables.is_empty() => return Err(failure),
             Err(failure) => Some(Err(failure)),
         };
-        settings.is_replica = match settings.get("Slaves_running") {
-            Some(count) => Some(count != "0"),
-            None => is_mysql_replica(connection).await?,
-        };
+        settings.role = role(connection, &settings).await?;
         Ok(settings)
     }
 
@@ -71,10 +83,10 @@ impl Settings {
         self.variables.get(name).map(String::as_str)
     }
 
-    /// Whether the server applies the changes of another one. `None` if this user may not ask.
+    /// Whether the server applies the changes of another one.
     #[must_use]
-    pub const fn is_replica(&self) -> Option<bool> {
-        self.is_replica
+    pub const fn role(&self) -> Role {
+        self.role
     }
 
     /// The setting with which a crash can undo a commit, and its value.
@@ -93,6 +105,16 @@ impl Settings {
     #[must_use]
     pub fn is_on(&self, name: &str) -> bool {
         self.get(name).is_some_and(|value| value != "OFF")
+    }
+
+    /// What may let two clients hold a lock, although the locks accept the server.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let lossy = self.lossy_setting().map(|setting| {
+            format!("has {setting}, so after a crash it may grant a lock that is still held; set this to 1")
+        });
+        let stopped = "may be a replica that has stopped, whose source grants the same locks; if it is the primary, \
+                       run RESET REPLICA ALL, and on MariaDB give this user REPLICA MONITOR";
+        lossy.into_iter().chain((self.role == Role::StoppedReplica).then(|| stopped.to_owned())).collect()
     }
 
     /// Why the locks refuse this server, and what to do about it.
@@ -119,7 +141,7 @@ impl Settings {
         if self.is_on("read_only") || self.is_on("innodb_read_only") {
             return Err(Cause::ReadOnly.into());
         }
-        if self.is_replica == Some(true) {
+        if self.role == Role::Replica {
             let advice = "connect to the primary; if this is the primary, stop its replication from other servers";
             return refuse(Unavailable, "is a writable replica, so its source may grant the same locks", advice);
         }
@@ -136,7 +158,7 @@ impl Settings {
 
         let definition = self.table.clone().unwrap_or_else(|| Err(Cause::NoTable.into()))?;
         let has = |part| definition.contains(part);
-        let flaw = if !has("\n) ENGINE=InnoDB") {
+        let flaw = if !definition.lines().any(|line| line.starts_with(')') && line.contains(" ENGINE=InnoDB")) {
             "its engine is not InnoDB"
         } else if !has("`name` varbinary(512) ") {
             "`name` is not VARBINARY(512), so different keys may count as equal"
@@ -151,14 +173,30 @@ impl Settings {
     }
 }
 
-/// MySQL answers this only to a user with the permission `REPLICATION CLIENT`.
-async fn is_mysql_replica(connection: &mut MySqlConnection) -> Result<Option<bool>, Failure> {
-    match connection.fetch_all("SHOW REPLICA STATUS").await.map_err(Failure::from) {
-        Ok(channels) => Ok(Some(channels.iter().any(|channel| {
-            channel.try_get_unchecked::<&str, _>("Replica_SQL_Running").is_ok_and(|running| running == "Yes")
-        }))),
+/// Asks the server whether it has a source. That needs a permission, without which only MariaDB tells a little.
+async fn role(connection: &mut MySqlConnection, settings: &Settings) -> Result<Role, Failure> {
+    let running_sources = settings.get("Slaves_running");
+    let (sql, prefix) = match running_sources {
+        Some(_) => ("SHOW ALL SLAVES STATUS", "Slave"),
+        None => ("SHOW REPLICA STATUS", "Replica"),
+    };
+    // An error stops only one of the two threads. A stray write on the replica is the usual cause.
+    let is_stopped = |source: &MySqlRow| {
+        let is = |column: &str, value| source.try_get_unchecked::<&str, _>(column).is_ok_and(|found| found == value);
+        is(&format!("{prefix}_IO_Running"), "No") && is(&format!("{prefix}_SQL_Running"), "No")
+    };
+    match connection.fetch_all(sql).await.map_err(Failure::from) {
+        Ok(sources) if sources.is_empty() => Ok(Role::Primary),
+        Ok(sources) if sources.iter().all(is_stopped) => Ok(Role::StoppedReplica),
+        Ok(_) => Ok(Role::Replica),
         Err(failure) if failure.is_broken() => Err(failure),
-        Err(_refused) => Ok(None),
+        Err(_refused) => Ok(match (running_sources, settings.get("Slave_heartbeat_period")) {
+            (None, _) => Role::Hidden,
+            (Some("0"), None | Some("0.000")) => Role::Primary,
+            // This value stays until a restart, even if the source is removed.
+            (Some("0"), Some(_)) => Role::StoppedReplica,
+            (Some(_), _) => Role::Replica,
+        }),
     }
 }
 

@@ -1,7 +1,7 @@
 //! The checks of MySQL and MariaDB.
 
 use lock_any::store::mysql::MySql;
-use lock_mysql::cli::{Settings, settings};
+use lock_mysql::cli::{Role, Settings, settings};
 
 use super::finding::{Finding, Strategy};
 
@@ -37,11 +37,13 @@ fn topology(settings: &Settings) -> Finding {
     if let Some((problem, fix)) = settings.refusal() {
         return Finding::danger(CHECK, "refused", format!("this server {problem}")).fix(fix);
     }
-    if settings.is_replica().is_none() {
-        return Finding::unchecked(CHECK, "this user cannot see whether the server is a writable replica")
-            .fix("give the user REPLICATION CLIENT, and set read_only on all replicas");
+    match settings.role() {
+        Role::Primary => Finding::ok(CHECK, "primary", "while it is down, no lock can be acquired or renewed"),
+        Role::Hidden => Finding::unchecked(CHECK, "this user cannot see whether the server is a writable replica")
+            .fix("give the user REPLICATION CLIENT, and set read_only on all replicas"),
+        _ => Finding::danger(CHECK, "stopped replica", "its source may grant the same locks")
+            .fix("if it is the primary, run RESET REPLICA ALL, and on MariaDB give this user REPLICA MONITOR"),
     }
-    Finding::ok(CHECK, "primary", "while it is down, no lock can be acquired or renewed")
 }
 
 fn persistence(settings: &Settings) -> Finding {

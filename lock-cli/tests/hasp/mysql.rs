@@ -4,7 +4,6 @@ use std::fs;
 
 use lock_testkit::support::block_until;
 use lock_testkit::{Certificates, MySqlServer, TempFolder};
-use nix::sys::signal::Signal;
 use serde_json::Value;
 
 use crate::program::{Outcome, Running, hasp, outcome, program, run, status};
@@ -28,6 +27,7 @@ fn a_command_runs_under_the_lock_and_once_for_each_id_on_a_new_database() {
     let aborted = server.query("SHOW GLOBAL STATUS LIKE 'Aborted_clients'").unwrap();
     assert_eq!(aborted[0][1].as_deref(), Some("0"));
 
+    assert!(run(&store, "migrate").messages.contains("jobs_lease is up to date"));
     let (holder, _input) = Running::hold(&store, "--ttl 9s --label web-1 leader");
     assert!(status(&store, "leader")["label"].as_str().unwrap().starts_with("web-1"));
     assert_eq!(run(&store, "unlock --force --yes leader").code, 0);
@@ -43,20 +43,23 @@ fn four_processes_count_through_a_killed_holder_and_a_restart_of_the_server() {
     let log = directory.path().join("log");
     fs::write(&log, "").unwrap();
     let count = || fs::read_to_string(&log).unwrap().lines().count();
-    let increment = r#"n=$(wc -l <log); sleep 0.005; [ "$n" -ge "$0" ] || echo $((n + 1)) >>log"#;
+    // After a third of the way, a holder is killed. After two thirds, one holds the lock while the server restarts.
+    let increment = r#"n=$(wc -l <log)
+        if [ "$n" = $(($0 / 3)) ] && [ ! -e killed ]; then : >killed; kill -9 "$PPID"; exit; fi
+        if [ "$n" = $(($0 * 2 / 3)) ]; then until [ -e restarted ]; do sleep 0.05; done; fi
+        sleep 0.005
+        [ "$n" -ge "$0" ] || echo $((n + 1)) >>log"#;
     let repeat = r#"while [ "$(wc -l <log)" -lt "$0" ]; do hasp run --wait 1m --ttl 9s n -- sh -c "$1" "$0"; done"#;
     let mut command = program("sh");
     command.args(["-c", repeat, &goal.to_string(), increment]).env("HASP_STORE", server.url());
     let counters = [(); 4].map(|()| Running::start(command.current_dir(directory.path())));
 
-    block_until("they count", || count() >= goal / 10);
-    let (victim, _input) = Running::hold(&server.url(), "--wait 1m --ttl 9s n");
-    victim.signal(Signal::SIGKILL);
-    let stuck_at = count();
-    // The restart falls into the lease of the killed holder, and another one into the counting.
+    let count_to = |end| (1..=end).for_each(|step| block_until("they count", || count() >= step));
+    count_to(goal * 2 / 3);
+    assert!(directory.path().join("killed").exists());
     server.restart().unwrap();
-    block_until("they count again", || count() > stuck_at || stuck_at == goal);
-    server.restart().unwrap();
+    fs::write(directory.path().join("restarted"), "").unwrap();
+    count_to(goal);
 
     for counter in counters {
         counter.end();

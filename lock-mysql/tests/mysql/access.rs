@@ -26,6 +26,7 @@ async fn a_wrong_url_or_option_is_refused_before_any_connection() {
         ("mysql://app:hunter2@127.0.0.1:1", "no database"),
         ("mysql://app:hunter2@127.0.0.1:1/shop?ssl_mode=required", "unknown parameter"),
         ("mysql://app:hunter2@127.0.0.1:1/shop?ssl-mode=verify-full", "verify_identity"),
+        ("mysql://app:hunter2@127.0.0.1:1/shop?ssl-mode=disabled&ssl-ca=a", "disables TLS"),
     ] {
         assert_error(&refusal(url).await, InvalidInput, part);
     }
@@ -50,6 +51,16 @@ async fn a_user_logs_in_with_a_password_and_needs_no_create_once_the_table_exist
     }
     assert_error(&refusal(&url.replace("hunter2", "hunter22")).await, Rejected, "check user and password");
     assert_error(&refusal(&url.replace("/hasp", "/other")).await, Rejected, "the name of the database");
+}
+
+/// Only MySQL has `offline_mode`, so the server raises its error in another way.
+#[tokio::test]
+async fn maintenance_is_an_outage() {
+    let server = MySqlServer::start().unwrap();
+    let backend = connect(&server.url()).await;
+    let offline = "SIGNAL SQLSTATE 'HY000' SET MYSQL_ERRNO = 3032";
+    server.query(&format!("CREATE TRIGGER offline BEFORE INSERT ON hasp_lease FOR EACH ROW {offline}")).unwrap();
+    assert_error(&backend.try_acquire(&claim("a")).await.unwrap_err(), Unavailable, "maintenance");
 }
 
 #[tokio::test]

@@ -11,7 +11,7 @@ use lock_core::backend::{Backend, Renew, Stop, Undone};
 use lock_core::{Effect, Locks, Moment, Release};
 use lock_mysql::MySql;
 use lock_testkit::fault::{Proxy, Request};
-use lock_testkit::support::{acquire, eventually, renewed_claim, soon};
+use lock_testkit::support::{TEST_LIMIT, acquire, eventually, renewed_claim, soon};
 use lock_testkit::{MySqlServer, TempFolder};
 use tracing::Level;
 
@@ -42,6 +42,32 @@ async fn an_acquire_a_batch_of_renewals_and_a_release_are_one_request_each() {
     assert_eq!(requests(&proxy) - before, 257);
     assert_eq!(backend.release(&grants[0]).await.unwrap(), Release::Released);
     assert_eq!(requests(&proxy) - before, 258);
+
+    // Two more requests find the lost ones, and renew the rest.
+    server.query("UPDATE hasp_lease SET claim = '' WHERE name LIKE '%7'").unwrap();
+    for (grant, answer) in grants.iter().zip(backend.renew(&batch).await) {
+        let key = grant.claim.key.as_str();
+        assert_eq!(answer.err().map(|error| error.kind()), (key == "key-0" || key.ends_with('7')).then_some(Lost));
+    }
+    assert_eq!(requests(&proxy) - before, 261);
+}
+
+#[tokio::test]
+async fn a_server_whose_commits_hang_gets_few_connections() {
+    let server = MySqlServer::start().unwrap();
+    let proxy = Proxy::start_mysql(server.addr()).unwrap();
+    let options = options().with_request_limit(Duration::from_millis(100)).with_connect_limit(TEST_LIMIT);
+    let backend = MySql::connect_with(&format!("mysql://root@{}/hasp", proxy.addr()), options).await.unwrap();
+    let stall = proxy.when(Request::command("INSERT")).every_time().hold_request();
+    let began_at = Moment::now();
+    for _ in 0..30 {
+        assert_eq!(backend.try_acquire(&claim("a")).await.unwrap_err().kind(), Unavailable);
+    }
+    // A slow machine may have several logins under way, and gets one more after each pause.
+    let pauses = Moment::now().saturating_duration_since(began_at).as_secs() / 10;
+    assert!(stall.times_seen() <= 20 + pauses, "{}", stall.times_seen());
+    stall.release();
+    eventually("they serve again", async || backend.try_acquire(&claim("b")).await.is_ok()).await;
 }
 
 #[tokio::test]
@@ -156,11 +182,12 @@ async fn a_release_whose_reply_is_lost_is_not_reported_as_too_late() {
 }
 
 #[tokio::test]
-async fn the_reply_to_a_cancelled_read_reaches_no_other_request() {
+async fn a_cancelled_read_leaves_its_connection_to_the_others() {
     let server = MySqlServer::start().unwrap();
     let (proxy, backend) = through_proxy(&server).await;
     let held = acquire(&backend, &claim("held")).await;
     let fault = proxy.when(Request::command("SELECT")).hold_reply();
+    proxy.refuse_connections();
     tokio::select! {
         answer = backend.inspect(&held.claim.key) => panic!("{answer:?}"),
         () = fault.seen() => fault.release(),

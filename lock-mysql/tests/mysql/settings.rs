@@ -6,18 +6,29 @@ use lock_core::ErrorKind::{Rejected, Unavailable};
 use lock_core::backend::{Backend, NodeFailure};
 use lock_core::{Effect, ErrorKind, Release};
 use lock_mysql::MySql;
+use lock_mysql::cli::{self, Role};
 use lock_testkit::MySqlServer;
 use lock_testkit::support::{acquire, block_until, eventually, renewed_claim};
 
-use crate::{LONG, assert_error, claim, connect, new_user, refusal, renew, value};
+use crate::{LONG, assert_error, claim, connect, new_user, options, refusal, renew, value};
 
 #[tokio::test]
 async fn the_defaults_of_a_session_change_nothing() {
+    with_strange_defaults("autocommit = 0").await;
+}
+
+/// Turning `autocommit` on would end the transaction, so it is on already.
+#[tokio::test]
+async fn a_transaction_that_is_open_at_the_login_changes_nothing() {
+    with_strange_defaults("autocommit = 1").await;
+}
+
+async fn with_strange_defaults(autocommit: &str) {
     let server = MySqlServer::builder().config("transaction_isolation", "SERIALIZABLE").start().unwrap();
     let url = new_user(&server, "SELECT, INSERT, UPDATE, DELETE, CREATE");
     let mode = if server.is_mariadb() { "ORACLE,EMPTY_STRING_IS_NULL" } else { "ANSI,NO_BACKSLASH_ESCAPES" };
     let settings = format!(
-        "SET GLOBAL autocommit = 0, GLOBAL completion_type = 'CHAIN', GLOBAL sql_mode = '{mode}',
+        "SET GLOBAL {autocommit}, GLOBAL completion_type = 'CHAIN', GLOBAL sql_mode = '{mode}',
              GLOBAL default_storage_engine = MyISAM, GLOBAL sql_safe_updates = 1, GLOBAL sql_select_limit = 1,
              GLOBAL sql_quote_show_create = 0,
              GLOBAL init_connect = 'SET NAMES latin1, timestamp = 1000000000; START TRANSACTION';
@@ -86,7 +97,7 @@ async fn a_trigger_that_hides_a_grant_does_not_make_the_lock_look_busy() {
 #[tokio::test]
 async fn a_table_that_somebody_creates_later_is_checked_too() {
     let server = MySqlServer::start().unwrap();
-    let backend = MySql::connect_with(&server.url(), crate::options().with_migration(false)).await.unwrap();
+    let backend = MySql::connect_with(&server.url(), options().with_migration(false)).await.unwrap();
     assert_error(&backend.try_acquire(&claim("a")).await.unwrap_err(), Rejected, "`MySql::migrate`");
     server.query(&backend.migration().replace("PRIMARY KEY", "")).unwrap();
     assert_error(&backend.try_acquire(&claim("a")).await.unwrap_err(), Rejected, "only unique key");
@@ -147,7 +158,18 @@ async fn a_replica_gets_the_locks_and_serves_them_only_after_its_promotion() {
     assert_error(&refusal(&replica.url()).await, Unavailable, "is read-only");
     replica.query("SET GLOBAL read_only = 0").unwrap();
     assert_error(&refusal(&replica.url()).await, Unavailable, "is a writable replica");
+    replica.query("STOP REPLICA SQL_THREAD").unwrap();
+    assert_error(&refusal(&replica.url()).await, Unavailable, "is a writable replica");
+
     replica.query("STOP REPLICA").unwrap();
+    let ordinary = new_user(&replica, "ALL");
+    let role = async |url: &str| cli::settings(url, &options()).await.unwrap().role();
+    let unless_hidden = |role| if replica.is_mariadb() { role } else { Role::Hidden };
+    assert_eq!(role(&replica.url()).await, Role::StoppedReplica);
+    assert_eq!(role(&ordinary).await, unless_hidden(Role::StoppedReplica));
+    replica.query("RESET REPLICA ALL").unwrap();
+    assert_eq!(role(&replica.url()).await, Role::Primary);
+    assert_eq!(role(&new_user(&primary, "ALL")).await, unless_hidden(Role::Primary));
     let promoted = connect(&replica.url()).await;
     assert!(promoted.try_acquire(&claim("a")).await.unwrap().is_none());
     assert_eq!(renew(&promoted, &grant).await.unwrap().ttl, LONG);

@@ -125,13 +125,13 @@ async fn acquire(connection: &mut MySqlConnection, name: &str, claim: &str, ttl:
          ON DUPLICATE KEY UPDATE
             token = CASE WHEN {is_free} THEN LAST_INSERT_ID(GREATEST(token + 1, {NOW}))
                          WHEN claim = '{claim}' THEN LAST_INSERT_ID(token)
-                         ELSE token + LAST_INSERT_ID(0) END,
+                         ELSE token + 0 * LAST_INSERT_ID(1) END,
             label = IF({is_free}, NULL, label),
             claim = IF({is_free}, '{claim}', claim),
             expires = IF({is_free} OR claim = '{claim}', GREATEST(expires, {NOW} + {micros}), expires)"
     );
     match connection.execute(sql.as_str()).await?.last_insert_id() {
-        0 => Err("a raw lock was busy".into()),
+        0 | 1 => Err("a raw lock was busy".into()),
         token => Ok(token),
     }
 }
