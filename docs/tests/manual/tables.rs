@@ -133,7 +133,7 @@ fn check_options(page: &str, name: &str, defaults: &dyn Debug) {
 
 /// How a page writes a value that `Debug` has printed. A page may describe `None` or an empty map in any words.
 fn in_words(value: &str) -> Option<String> {
-    let unit = value.trim_start_matches(|c: char| c.is_ascii_digit());
+    let unit = value.trim_start_matches(|c: char| c.is_ascii_digit() || c == '.');
     match (value, unit) {
         ("None" | "{}", _) => None,
         ("86400s", _) => Some("a day".to_owned()),
