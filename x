@@ -53,13 +53,18 @@ main() {
         setup) stores=$(chosen_stores "$@"); setup_stores "$stores" ;;
         test) run_tests "$@" ;;
         simulate) setup; simulate "${1:-100000}" ;;
-        interop) setup_stores "${STORES[*]}" languages node; interop "$@" ;;
-        compat) stores=$(chosen_stores "$@"); setup_stores "${STORES[*]} $stores" git; testing/compat/run.sh "$@" ;;
+        interop) setup_stores "$(stores_in_lab "${STORES[*]}")" languages node; interop "$@" ;;
+        compat)
+            stores=$(chosen_stores "$@")
+            refuse_outside_lab compat "$@"
+            setup_stores "$(stores_in_lab "${STORES[*]} $stores")" git
+            testing/compat/run.sh "$@"
+            ;;
         packages) setup_stores redis protoc git jq; testing/compat/packages.sh "$@"; check_features ;;
         dist) dist "$@" ;;
         platforms) platforms "$@" ;;
-        check) setup_stores "${STORES[*]}" shellcheck jq; check ;;
-        api) setup_stores "${STORES[*]}"; update_api ;;
+        check) setup_stores "$(stores_in_lab "${STORES[*]}")" shellcheck jq; check ;;
+        api) setup_stores "$(stores_in_lab "${STORES[*]}")"; update_api ;;
         help | -h | --help) print_help "${1:-}" ;;
         *)
             print_help "" >&2

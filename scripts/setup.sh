@@ -55,7 +55,8 @@ find_missing() {
             postgres) is_named HASP_POSTGRES_BIN /initdb || has_postgres || lacks PostgreSQL postgresql ;;
             mysql)
                 # The package mariadb-server would also create a database and a service.
-                is_named HASP_MYSQLD || has mariadbd || [ -x /usr/sbin/mariadbd ] || lacks MariaDB mariadb-server-core
+                is_named HASP_MYSQLD || has mariadbd || [ -x /usr/sbin/mariadbd ] ||
+                    lacks "MariaDB or a mysqld in HASP_MYSQLD" mariadb-server-core
                 ;;
             pgbouncer)
                 is_named HASP_PGBOUNCER || has pgbouncer || [ -x /usr/sbin/pgbouncer ] || lacks PgBouncer pgbouncer

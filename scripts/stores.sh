@@ -54,7 +54,14 @@ sound_strategies_of() {
 }
 
 # Prints the stores in the list $1 that have faults, a soak and a place in the comparison.
-stores_in_lab() { grep -vx mysql <<<"$1" || true; }
+stores_in_lab() { tr ' ' '\n' <<<"$1" | grep -vx mysql || true; }
+
+# Fails if the arguments after the command $1 name a store that is not in the lab.
+refuse_outside_lab() {
+    local named
+    named=$(values_of --stores "$@" && values_of --strategy "$@")
+    if grep -qx mysql <<<"$named"; then misuse "\`./x $1\` does not support mysql; ./x test, sweep and bench do"; fi
+}
 
 # What it takes to build the client of a store.
 client_needs() { if [ "$1" = etcd ]; then echo protoc; fi; }

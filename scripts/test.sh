@@ -108,7 +108,7 @@ test_full() {
         run_command ./x faults --stores "${in_lab//$'\n'/,}"
     fi
     if $is_whole; then run_command ./x test --full --stores kubernetes; fi
-    run_command ./x compat --stores "${stores//$'\n'/,}"
+    if [ -n "$in_lab" ]; then run_command ./x compat --stores "${in_lab//$'\n'/,}"; fi
     strategies=$(for store in $stores; do sound_strategies_of "$store"; done)
     [ -n "$strategies" ] || return 0
     run_command ./x sweep --strategy "${strategies//$'\n'/,}"

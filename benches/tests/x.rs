@@ -28,6 +28,8 @@ struct Machine {
     messages: String,
     /// The timeout of a test program.
     seconds: u32,
+    /// The value of `HASP_MYSQLD`.
+    mysqld: &'static str,
 }
 
 struct Ended {
@@ -40,7 +42,7 @@ impl Machine {
     fn with(programs: &[&str]) -> Self {
         // The scripts must quote each path.
         let folder = TempFolder::new("Ann's \"new\" machine").unwrap();
-        let machine = Self { folder, messages: String::new(), seconds: 600 };
+        let machine = Self { folder, messages: String::new(), seconds: 600, mysqld: "" };
         let path = std::env::var_os("PATH").unwrap();
         for name in BASICS.split(' ').chain(programs.iter().copied()) {
             let found = std::env::split_paths(&path).map(|folder| folder.join(name)).find(|file| file.exists());
@@ -82,7 +84,7 @@ impl Machine {
         let mut x = Command::new(Path::new(ROOT).join("x"));
         x.args(arguments).stdin(Stdio::null()).env_clear().env("PATH", self.folder.path());
         x.env("CARGO_TARGET_DIR", self.file("target")).env("MESSAGES", &self.messages);
-        x.env("HASP_PROGRAM_SECONDS", self.seconds.to_string());
+        x.env("HASP_PROGRAM_SECONDS", self.seconds.to_string()).env("HASP_MYSQLD", self.mysqld);
         Ended::of(x.env("LOCK_BENCH", env!("CARGO_BIN_EXE_lock-bench")))
     }
 }
@@ -151,7 +153,6 @@ fn a_command_builds_the_clients_of_its_strategies() {
         ("bench --stores redis --workload none", "rslock"),
         ("bench --strategy mysql --workload none", "mysql"),
         ("sweep --strategy mysql --via none", "mysql"),
-        ("faults --strategy mysql", ""),
     ] {
         let machine = Machine::with(&["redis-server"]);
         for program in ["initdb", "postgres", "pgbouncer", "mariadbd"] {
@@ -162,13 +163,15 @@ fn a_command_builds_the_clients_of_its_strategies() {
     }
 }
 
+/// The real machine may have a server in /usr/sbin, so a wrong path shows which commands look for one.
 #[test]
-fn mariadb_is_installed_only_for_the_commands_that_use_it() {
-    let machine = Machine::with(&[]);
-    for (command, uses_it) in [("setup", true), ("sweep", true), ("bench", false), ("compare --workload none", false)] {
+fn only_the_commands_that_use_mysql_need_its_server() {
+    let machine = Machine { mysqld: "/dev/null/mysqld", ..Machine::with(&[]) };
+    for (command, uses_it) in
+        [("setup", true), ("sweep", true), ("bench", false), ("compare --workload none", false), ("compat", false)]
+    {
         let Ended { stderr, .. } = machine.x(command);
-        assert!(stderr.contains("etcd-server"), "{command}: {stderr}");
-        assert_eq!(stderr.contains("mariadb"), uses_it, "{command}: {stderr}");
+        assert!(stderr.contains(if uses_it { "HASP_MYSQLD is set" } else { "etcd-server" }), "{command}: {stderr}");
     }
 }
 
@@ -199,6 +202,8 @@ fn nothing_is_installed_or_built_for_a_mistake() {
     for (arguments, message) in [
         ("compare --quik", "has no option --quik"),
         ("compare --stores oracle", "there is no store `oracle`"),
+        ("compare --stores mysql", "`./x compare` does not support mysql"),
+        ("compat --stores redis,mysql", "`./x compat` does not support mysql"),
         ("test --strategy postgres", "there is no strategy `postgres`"),
         ("test --stores redis --strategy etcd", "etcd is on none of the --stores"),
         ("test --tools --full", "--full includes --tools"),

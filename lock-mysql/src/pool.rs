@@ -28,8 +28,8 @@ const CONNECTIONS: usize = 5;
 /// the clients do not flood a server that is stalled or full.
 const RESTRAINT: Duration = Duration::from_secs(3);
 
-/// How long a client does not log in after yet another connection has fallen silent, if more than [`CONNECTIONS`] are.
-/// A server whose commits hang accepts logins, and keeps each session even if its client closes it.
+/// If more than [`CONNECTIONS`] have fallen silent since the last commit, only renewals log in for this long after each
+/// further one. A server whose commits hang accepts logins, and keeps each session even if its client closes it.
 const PAUSE: Duration = Duration::from_secs(10);
 
 /// How long a connection whose request has timed out stays open, in case it answers after all.
@@ -75,7 +75,7 @@ struct State {
     epoch: u64,
     successes: u64,
     restrained_until: Option<Moment>,
-    /// Each connection whose request has timed out has a clone.
+    /// Each connection whose request has timed out since the last commit has a clone.
     silent: Arc<()>,
     paused_until: Option<Moment>,
 }
@@ -166,7 +166,9 @@ impl Pool {
                 }
                 _ => {
                     let mut state = pool.state();
-                    state.successes += u64::from(answer.is_ok());
+                    if let Ok(reply) = &answer {
+                        state.note_success(reply);
+                    }
                     state.put(connection);
                 }
             }
@@ -218,7 +220,7 @@ impl Pool {
                     Request::Renewal => state.waiting_renewals.push_back(sender),
                     Request::Read | Request::Write => state.waiting_others.push_back(sender),
                 }
-                state.may_log_in().then(|| Arc::clone(&state.places))
+                state.may_log_in(request).then(|| Arc::clone(&state.places))
             };
             if let Some(place) = place {
                 tokio::spawn(Arc::clone(self).log_in(place));
@@ -279,13 +281,21 @@ impl State {
         Arc::strong_count(&self.places) - 1
     }
 
-    fn may_log_in(&self) -> bool {
+    fn may_log_in(&self, request: Request) -> bool {
         let lasts = |until: Option<Moment>| until.is_some_and(|until| !until.remaining().is_zero());
         let silent = Arc::strong_count(&self.silent) - 1;
-        if silent > CONNECTIONS && lasts(self.paused_until) {
+        if request != Request::Renewal && silent > CONNECTIONS && lasts(self.paused_until) {
             return false;
         }
         self.places_in_use() < if lasts(self.restrained_until) { 1 } else { CONNECTIONS }
+    }
+
+    fn note_success(&mut self, reply: &Reply) {
+        self.successes += 1;
+        // The count of an acquire does not show whether it has written.
+        if reply.count > 0 && reply.insert_id == 0 {
+            self.silent = Arc::default();
+        }
     }
 
     /// Counts a connection as silent, while the returned value lives.
@@ -333,4 +343,26 @@ async fn execute(connection: &mut MySqlConnection, sql: &str) -> Answer {
         }
     }
     Ok(reply)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn silent_connections_delay_no_renewal_and_count_only_until_a_commit() {
+        let reply = |count, insert_id| Reply { sent_at: Moment::now(), rows: vec![], count, insert_id, earlier: None };
+        let mut state = State::default();
+        let _silent = [(); CONNECTIONS + 1].map(|()| state.count_silent());
+        assert!(state.may_log_in(Request::Renewal) && !state.may_log_in(Request::Write));
+        tokio::time::advance(PAUSE).await;
+        assert!(state.may_log_in(Request::Write));
+
+        let _another = state.count_silent();
+        state.note_success(&reply(0, 0));
+        state.note_success(&reply(1, 1));
+        assert!(!state.may_log_in(Request::Write));
+        state.note_success(&reply(1, 0));
+        assert!(state.may_log_in(Request::Write));
+    }
 }

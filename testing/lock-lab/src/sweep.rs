@@ -33,8 +33,10 @@ impl Subject {
     #[must_use]
     pub fn all() -> Vec<Self> {
         let is_sound = |strategy: &Strategy| strategy.kind().guarantees().exclusion != Exclusion::BestEffort;
+        let is_built = |strategy: &Strategy| lock_stores::client(strategy.kind().store()).is_ok();
+        let outside_lab = ours::OUTSIDE_LAB.into_iter().filter(is_built);
         // The slowest come first, so that the others can run beside them.
-        ours::all().into_iter().chain(ours::OUTSIDE_LAB).rev().filter(is_sound).flat_map(Self::of).collect()
+        ours::all().into_iter().chain(outside_lab).rev().filter(is_sound).flat_map(Self::of).collect()
     }
 
     /// A strategy in all its ways; in none if it has no server.
