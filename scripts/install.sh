@@ -67,7 +67,7 @@ apt_install() {
     export DEBIAN_FRONTEND=noninteractive
     quietly() { "$@" >"$log" 2>&1 </dev/null || { cat "$log" >&2 && return 1; }; }
     quietly apt-get update -o DPkg::Lock::Timeout=120 || return 1
-    # Without --no-remove, MariaDB would replace an installed MySQL.
+    # A conflict must not remove a server that the user runs.
     quietly apt-get install --yes --no-remove --no-install-recommends -o DPkg::Lock::Timeout=120 "$@" || return 1
 
     if [ -d /run/systemd/system ] && [ ${#new_services[@]} -gt 0 ]; then

@@ -54,9 +54,12 @@ find_missing() {
                 ;;
             postgres) is_named HASP_POSTGRES_BIN /initdb || has_postgres || lacks PostgreSQL postgresql ;;
             mysql)
+                if is_named HASP_MYSQLD || has mariadbd || [ -x /usr/sbin/mariadbd ]; then continue; fi
+                if [ -x /usr/sbin/mysqld ]; then
+                    fail "MariaDB would replace your MySQL; set HASP_MYSQLD, or leave mysql out of --stores"
+                fi
                 # The package mariadb-server would also create a database and a service.
-                is_named HASP_MYSQLD || has mariadbd || [ -x /usr/sbin/mariadbd ] ||
-                    lacks "MariaDB or a mysqld in HASP_MYSQLD" mariadb-server-core
+                lacks MariaDB mariadb-server-core
                 ;;
             pgbouncer)
                 is_named HASP_PGBOUNCER || has pgbouncer || [ -x /usr/sbin/pgbouncer ] || lacks PgBouncer pgbouncer

@@ -28,7 +28,7 @@ const CONNECTIONS: usize = 5;
 /// the clients do not flood a server that is stalled or full.
 const RESTRAINT: Duration = Duration::from_secs(3);
 
-/// If more than [`CONNECTIONS`] have fallen silent since the last commit, only renewals log in for this long after each
+/// If many connections have fallen silent since the last commit, a client does not log in for this long after each
 /// further one. A server whose commits hang accepts logins, and keeps each session even if its client closes it.
 const PAUSE: Duration = Duration::from_secs(10);
 
@@ -284,7 +284,9 @@ impl State {
     fn may_log_in(&self, request: Request) -> bool {
         let lasts = |until: Option<Moment>| until.is_some_and(|until| !until.remaining().is_zero());
         let silent = Arc::strong_count(&self.silent) - 1;
-        if request != Request::Renewal && silent > CONNECTIONS && lasts(self.paused_until) {
+        // The other requests pause first, so that a held lock can still follow a failover at once.
+        let many = if request == Request::Renewal { 2 * CONNECTIONS } else { CONNECTIONS };
+        if silent > many && lasts(self.paused_until) {
             return false;
         }
         self.places_in_use() < if lasts(self.restrained_until) { 1 } else { CONNECTIONS }
@@ -350,7 +352,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn silent_connections_delay_no_renewal_and_count_only_until_a_commit() {
+    async fn silent_connections_delay_renewals_last_and_count_only_until_a_commit() {
         let reply = |count, insert_id| Reply { sent_at: Moment::now(), rows: vec![], count, insert_id, earlier: None };
         let mut state = State::default();
         let _silent = [(); CONNECTIONS + 1].map(|()| state.count_silent());
@@ -358,7 +360,8 @@ mod tests {
         tokio::time::advance(PAUSE).await;
         assert!(state.may_log_in(Request::Write));
 
-        let _another = state.count_silent();
+        let _more = [(); CONNECTIONS].map(|()| state.count_silent());
+        assert!(!state.may_log_in(Request::Renewal));
         state.note_success(&reply(0, 0));
         state.note_success(&reply(1, 1));
         assert!(!state.may_log_in(Request::Write));

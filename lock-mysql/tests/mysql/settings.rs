@@ -146,7 +146,7 @@ async fn a_replica_gets_the_locks_and_serves_them_only_after_its_promotion() {
     let (_, prefix) = change.rsplit_once(' ').unwrap();
     let follow = format!(
         "SET GLOBAL read_only = 1; {change}HOST = '127.0.0.1', {prefix}PORT = {}, {prefix}USER = 'root',
-         {prefix}LOG_FILE = '{}', {prefix}LOG_POS = {}; START REPLICA",
+         {prefix}SSL = 0, {prefix}LOG_FILE = '{}', {prefix}LOG_POS = {}; START REPLICA",
         primary.addr().port(),
         position[0],
         position[1]
