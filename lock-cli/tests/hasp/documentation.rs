@@ -133,7 +133,7 @@ fn check(line: &str) -> Result<(), String> {
     }
 }
 
-/// Checks a command of `./x`: its help must have the options, and the generated tables the strategies and faults.
+/// Checks a command of `./x`: its help must have the options, and the generated files the strategies and faults.
 fn check_x(command: &str, arguments: &[&str]) -> Result<(), String> {
     let help = outcome(Command::new("./x").args([command, "--help"]).current_dir(ROOT));
     if help.code != 0 {
@@ -141,11 +141,12 @@ fn check_x(command: &str, arguments: &[&str]) -> Result<(), String> {
     }
     // A test of `lock-lab` checks that the table of this page is complete.
     let tables = fs::read_to_string(Path::new(ROOT).join("benches/faults.md")).unwrap();
+    let listing = fs::read_to_string(Path::new(ROOT).join("docs/api/x.txt")).unwrap();
     for (index, argument) in arguments.iter().enumerate() {
         let exists = if argument.starts_with('-') {
             help.output.split_whitespace().any(|word| word == *argument)
         } else if index > 0 && arguments[index - 1] == "--strategy" {
-            argument.split(',').all(|strategy| tables.contains(&format!("| `{strategy}` |")))
+            argument.split(',').all(|strategy| listing.contains(&format!("./x list names {strategy}\n")))
         } else {
             !argument.starts_with('S') || tables.contains(&format!(" ({argument}) |"))
         };
