@@ -77,11 +77,11 @@ impl MySql {
     }
 
     /// Renews the leases in `rows`. The reply counts those that were still held.
-    async fn extend(&self, rows: &str, ttl: Duration, is_last: bool) -> Result<Reply, Failure> {
+    async fn extend(&self, request: Request, rows: &str, ttl: Duration, is_last: bool) -> Result<Reply, Failure> {
         let end = format!("{NOW} + {}", ttl.as_micros());
         // A renewal that arrives late must not undo a longer one.
         let expires = if is_last { end } else { format!("GREATEST(expires, {end})") };
-        self.update(Request::Renewal, &format!("expires = {expires}"), rows).await
+        self.update(request, &format!("expires = {expires}"), rows).await
     }
 
     /// Ends the lease in `row`.

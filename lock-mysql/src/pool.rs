@@ -29,7 +29,8 @@ const CONNECTIONS: usize = 5;
 const RESTRAINT: Duration = Duration::from_secs(3);
 
 /// If many connections have fallen silent since the last commit, a client does not log in for this long after each
-/// further one. A server whose commits hang accepts logins, and keeps each session even if its client closes it.
+/// further one, except to save a lock. A server whose commits hang accepts logins, and keeps each session even if its
+/// client closes it.
 const PAUSE: Duration = Duration::from_secs(10);
 
 /// How long a connection whose request has timed out stays open, in case it answers after all.
@@ -40,7 +41,17 @@ pub(crate) enum Request {
     Read,
     Write,
     /// A part of a renewal. It goes before all other requests, so that a crowd of them costs no held lock.
-    Renewal,
+    Renewal {
+        /// The earliest deadline among its locks, if all are known.
+        deadline: Option<Moment>,
+    },
+}
+
+impl Request {
+    /// Whether a lock may end if this request waits for a whole [`PAUSE`].
+    fn is_urgent(self) -> bool {
+        matches!(self, Self::Renewal { deadline } if deadline.is_none_or(|deadline| deadline.remaining() <= PAUSE))
+    }
 }
 
 /// The server's answer to one statement.
@@ -217,7 +228,7 @@ impl Pool {
                     return Ok(connection);
                 }
                 match request {
-                    Request::Renewal => state.waiting_renewals.push_back(sender),
+                    Request::Renewal { .. } => state.waiting_renewals.push_back(sender),
                     Request::Read | Request::Write => state.waiting_others.push_back(sender),
                 }
                 state.may_log_in(request).then(|| Arc::clone(&state.places))
@@ -284,9 +295,7 @@ impl State {
     fn may_log_in(&self, request: Request) -> bool {
         let lasts = |until: Option<Moment>| until.is_some_and(|until| !until.remaining().is_zero());
         let silent = Arc::strong_count(&self.silent) - 1;
-        // The other requests pause first, so that a held lock can still follow a failover at once.
-        let many = if request == Request::Renewal { 2 * CONNECTIONS } else { CONNECTIONS };
-        if silent > many && lasts(self.paused_until) {
+        if silent > CONNECTIONS && lasts(self.paused_until) && !request.is_urgent() {
             return false;
         }
         self.places_in_use() < if lasts(self.restrained_until) { 1 } else { CONNECTIONS }
@@ -352,20 +361,29 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn silent_connections_delay_renewals_last_and_count_only_until_a_commit() {
+    async fn silent_connections_delay_logins_until_a_commit() {
         let reply = |count, insert_id| Reply { sent_at: Moment::now(), rows: vec![], count, insert_id, earlier: None };
         let mut state = State::default();
         let _silent = [(); CONNECTIONS + 1].map(|()| state.count_silent());
-        assert!(state.may_log_in(Request::Renewal) && !state.may_log_in(Request::Write));
+        assert!(!state.may_log_in(Request::Write));
         tokio::time::advance(PAUSE).await;
         assert!(state.may_log_in(Request::Write));
 
-        let _more = [(); CONNECTIONS].map(|()| state.count_silent());
-        assert!(!state.may_log_in(Request::Renewal));
+        let _another = state.count_silent();
         state.note_success(&reply(0, 0));
         state.note_success(&reply(1, 1));
         assert!(!state.may_log_in(Request::Write));
         state.note_success(&reply(1, 0));
         assert!(state.may_log_in(Request::Write));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn silent_connections_delay_no_renewal_whose_lock_would_end_meanwhile() {
+        let renewal = |left| Request::Renewal { deadline: Some(Moment::now().saturating_add(left)) };
+        let mut state = State::default();
+        let _silent = [(); 100].map(|()| state.count_silent());
+        assert!(!state.may_log_in(renewal(PAUSE * 2)));
+        assert!(state.may_log_in(renewal(PAUSE)));
+        assert!(state.may_log_in(Request::Renewal { deadline: None }));
     }
 }

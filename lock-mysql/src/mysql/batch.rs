@@ -24,9 +24,10 @@ pub(super) async fn renew(mysql: &MySql, batch: &[Renew<'_>]) -> Vec<Result<Rene
     for renew in batch {
         groups.entry((renew.ttl, renew.last)).or_default().insert(row_of(renew.grant));
     }
+    let request = Request::Renewal { deadline: batch.iter().map(|renew| renew.deadline).min().flatten() };
     let renewals = groups.into_iter().map(|((ttl, is_last), mut rows)| async move {
         let mut left_out = HashMap::new();
-        let others = renew_rows(mysql, &mut rows, ttl, is_last, &mut left_out).await;
+        let others = renew_rows(mysql, request, &mut rows, ttl, is_last, &mut left_out).await;
         ((ttl, is_last), Answers { left_out, others })
     });
     let answers: HashMap<_, _> = join_all(renewals).await.into_iter().collect();
@@ -49,6 +50,7 @@ impl Answers {
 /// Renews all `rows`, after it has moved those to `left_out` that are lost, or that a transaction has locked.
 async fn renew_rows(
     mysql: &MySql,
+    request: Request,
     rows: &mut Rows,
     ttl: Duration,
     is_last: bool,
@@ -60,7 +62,7 @@ async fn renew_rows(
     let ttl = mysql.guarantees.round_ttl(ttl, NAME, "renew")?;
     for _ in 0..ROUNDS {
         let any_row = Vec::from_iter(rows.iter().map(String::as_str)).join(" OR ");
-        let (reason, filter) = match mysql.extend(&any_row, ttl, is_last).await {
+        let (reason, filter) = match mysql.extend(request, &any_row, ttl, is_last).await {
             Ok(reply) if reply.count == rows.len() as u64 => return Ok(Renewal::new(reply.sent_at, ttl)),
             Ok(reply) if reply.count == 0 => return Err(lost()),
             Ok(_) => (lost(), ""),
@@ -68,7 +70,7 @@ async fn renew_rows(
             Err(failure) if mysql.is_dropped(&failure) => return Err(lost()),
             Err(failure) => return Err(explain(failure)),
         };
-        let found = held_among(mysql, &format!("({any_row}) {filter}")).await;
+        let found = held_among(mysql, request, &format!("({any_row}) {filter}")).await;
         let found = found.map_err(|failure| explain(failure).with_effect(Effect::Unknown))?;
         left_out.extend(rows.difference(&found).map(|row| (row.clone(), reason.clone())));
         rows.retain(|row| found.contains(row));
@@ -79,8 +81,8 @@ async fn renew_rows(
     Err(error(ErrorKind::Unavailable, Effect::Unknown, "other locks of the same request were lost or blocked"))
 }
 
-async fn held_among(mysql: &MySql, rows: &str) -> Result<Rows, Failure> {
-    let found = mysql.select(Request::Renewal, "name, claim, token", rows).await?;
+async fn held_among(mysql: &MySql, request: Request, rows: &str) -> Result<Rows, Failure> {
+    let found = mysql.select(request, "name, claim, token", rows).await?;
     let conditions = found.iter().map(|row| {
         let token = FencingToken::new(row.try_get_unchecked("token")?);
         Ok(row_with(row.try_get("name")?, row.try_get("claim")?, Some(token)))
