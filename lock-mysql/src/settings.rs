@@ -112,9 +112,18 @@ impl Settings {
         let lossy = self.lossy_setting().map(|setting| {
             format!("has {setting}, so after a crash it may grant a lock that is still held; set this to 1")
         });
-        let stopped = "may be a replica that has stopped, whose source grants the same locks; if it is the primary, \
-                       run RESET REPLICA ALL, and on MariaDB give this user REPLICA MONITOR";
-        lossy.into_iter().chain((self.role == Role::StoppedReplica).then(|| stopped.to_owned())).collect()
+        let role = match self.role {
+            Role::StoppedReplica => Some(
+                "may be a replica that has stopped, whose source grants the same locks; if it is the primary, run \
+                 RESET REPLICA ALL, and on MariaDB give this user REPLICA MONITOR",
+            ),
+            Role::Hidden => Some(
+                "does not tell this user whether it is a replica, whose source would grant the same locks; run \
+                 GRANT REPLICATION CLIENT ON *.* TO this user",
+            ),
+            Role::Primary | Role::Replica => None,
+        };
+        lossy.into_iter().chain(role.map(str::to_owned)).collect()
     }
 
     /// Why the locks refuse this server, and what to do about it.
@@ -221,5 +230,18 @@ mod tests {
         assert!(problem("version", "8.0.40-Vitess").unwrap().contains("Vitess"));
         assert_eq!(problem("wsrep_on", "OFF"), None);
         assert_eq!(problem("group_replication_single_primary_mode", "ON"), None);
+    }
+
+    #[test]
+    fn a_server_that_may_be_a_replica_is_never_accepted_silently() {
+        let is_silent = |role| {
+            let variables = [("innodb_flush_log_at_trx_commit".into(), "1".into())].into();
+            let settings = Settings { variables, role, table: None };
+            settings.check_server().is_ok() && settings.warnings().is_empty()
+        };
+        assert!(is_silent(Role::Primary));
+        for role in [Role::Replica, Role::StoppedReplica, Role::Hidden] {
+            assert!(!is_silent(role), "{role:?}");
+        }
     }
 }

@@ -82,6 +82,14 @@ fn the_doctor_reports_durability_replication_and_a_refused_server() {
     let all = ["topology", "persistence", "replication"];
     assert_eq!(report(&all), (0, "ok primary, ok fsync, note asynchronous".to_owned()));
 
+    // Only MariaDB tells every user whether it is a replica.
+    server.query("CREATE USER app; GRANT ALL ON hasp.* TO app").unwrap();
+    let as_app = || run(&server.url().replace("root@", "app@"), "run --quiet a -- true");
+    let ran = as_app();
+    assert!(ran.code == 0 && ran.messages.contains("GRANT REPLICATION CLIENT") != server.is_mariadb(), "{ran:?}");
+    server.query("GRANT REPLICATION CLIENT ON *.* TO app").unwrap();
+    assert_eq!(as_app().messages, "");
+
     server.query("SET GLOBAL innodb_flush_log_at_trx_commit = 0").unwrap();
     assert_eq!(report(&["persistence"]), (1, "danger innodb_flush_log_at_trx_commit=0".to_owned()));
     let ran = run(&server.url(), "run --quiet a -- true");
@@ -96,6 +104,7 @@ fn tls_and_a_password_file_work_and_a_mistake_gets_one_line() {
     let certificates = Certificates::new().unwrap();
     let server = MySqlServer::builder().tls(certificates.server(), certificates.key()).start().unwrap();
     server.query("CREATE USER app IDENTIFIED BY 'hunter2' REQUIRE SSL; GRANT ALL ON hasp.* TO app").unwrap();
+    server.query("GRANT REPLICATION CLIENT ON *.* TO app").unwrap();
     let directory = TempFolder::new("hasp-mysql-").unwrap();
     fs::write(directory.path().join("ca"), certificates.authority()).unwrap();
     fs::write(directory.path().join("stranger"), Certificates::new().unwrap().authority()).unwrap();
