@@ -133,7 +133,7 @@ fn check(line: &str) -> Result<(), String> {
     }
 }
 
-/// Checks a command of `./x`: its help must have the options, and the generated files the strategies and faults.
+/// Checks a command of `./x`: its help must have the options, and the generated tables the strategies and faults.
 fn check_x(command: &str, arguments: &[&str]) -> Result<(), String> {
     let help = outcome(Command::new("./x").args([command, "--help"]).current_dir(ROOT));
     if help.code != 0 {
@@ -141,12 +141,14 @@ fn check_x(command: &str, arguments: &[&str]) -> Result<(), String> {
     }
     // A test of `lock-lab` checks that the table of this page is complete.
     let tables = fs::read_to_string(Path::new(ROOT).join("benches/faults.md")).unwrap();
-    let listing = fs::read_to_string(Path::new(ROOT).join("docs/api/x.txt")).unwrap();
+    // The lab does not run MySQL, so the table lacks it.
+    let takes_mysql = ["sweep", "bench"].contains(&command);
+    let is_strategy = |name: &str| tables.contains(&format!("| `{name}` |")) || (takes_mysql && name == "mysql");
     for (index, argument) in arguments.iter().enumerate() {
         let exists = if argument.starts_with('-') {
             help.output.split_whitespace().any(|word| word == *argument)
         } else if index > 0 && arguments[index - 1] == "--strategy" {
-            argument.split(',').all(|strategy| listing.contains(&format!("./x list names {strategy}\n")))
+            argument.split(',').all(is_strategy)
         } else {
             !argument.starts_with('S') || tables.contains(&format!(" ({argument}) |"))
         };
