@@ -53,14 +53,8 @@ find_missing() {
                 is_set HASP_ZOOKEEPER_CLASSPATH || [ -e /usr/share/java/zookeeper.jar ] || lacks ZooKeeper zookeeper
                 ;;
             postgres) is_named HASP_POSTGRES_BIN /initdb || has_postgres || lacks PostgreSQL postgresql ;;
-            mysql)
-                if is_named HASP_MYSQLD || has mariadbd || [ -x /usr/sbin/mariadbd ]; then continue; fi
-                if [ -x /usr/sbin/mysqld ]; then
-                    fail "MariaDB would replace your MySQL; set HASP_MYSQLD, or leave mysql out of --stores"
-                fi
-                # The package mariadb-server would also create a database and a service.
-                lacks MariaDB mariadb-server-core
-                ;;
+            # The package mariadb-server would also create a database and a service.
+            mysql) is_named HASP_MYSQLD || has_mysql || lacks MariaDB mariadb-server-core ;;
             pgbouncer)
                 is_named HASP_PGBOUNCER || has pgbouncer || [ -x /usr/sbin/pgbouncer ] || lacks PgBouncer pgbouncer
                 ;;
@@ -94,6 +88,9 @@ has_browser() { has chromium || has chromium-browser || has google-chrome || has
 # Whether the tests find the programs of PostgreSQL (lock-testkit/src/server/postgres/program.rs). Debian does not have
 # them on PATH.
 has_postgres() { compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || { has initdb && has postgres; }; }
+
+# Whether the tests find MariaDB or MySQL (lock-testkit/src/server/mysql.rs).
+has_mysql() { has mariadbd || [ -x /usr/sbin/mariadbd ] || [ -x /usr/sbin/mysqld ]; }
 
 # Whether a variable of this name is set.
 is_set() { [ -n "${!1:-}" ]; }

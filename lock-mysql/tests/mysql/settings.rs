@@ -138,11 +138,9 @@ async fn a_replica_gets_the_locks_and_serves_them_only_after_its_promotion() {
     assert_error(&refusal(&primary.url()).await, Rejected, "binlog_format=STATEMENT");
     primary.query("SET GLOBAL binlog_format = 'MIXED'").unwrap();
 
-    let (status, change) = match primary.is_mariadb() {
-        true => ("SHOW MASTER STATUS", "CHANGE MASTER TO MASTER_"),
-        false => ("SHOW BINARY LOG STATUS", "CHANGE REPLICATION SOURCE TO SOURCE_"),
-    };
-    let position: Vec<_> = primary.query(status).unwrap().remove(0).into_iter().flatten().collect();
+    let change = if primary.is_mariadb() { "CHANGE MASTER TO MASTER_" } else { "CHANGE REPLICATION SOURCE TO SOURCE_" };
+    // The name and the size of the last file.
+    let position: Vec<_> = primary.query("SHOW BINARY LOGS").unwrap().pop().unwrap().into_iter().flatten().collect();
     let (_, prefix) = change.rsplit_once(' ').unwrap();
     let follow = format!(
         "SET GLOBAL read_only = 1; {change}HOST = '127.0.0.1', {prefix}PORT = {}, {prefix}USER = 'root',

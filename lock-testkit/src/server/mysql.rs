@@ -24,8 +24,8 @@ use crate::{Process, TempFolder, system};
 /// `innodb_flush_log_at_trx_commit=1`, but does not wait until data is on disk. So a power failure could lose data, but
 /// killing the server loses nothing. All methods are synchronous and short, so sync and async tests may call them.
 ///
-/// The program is `mariadbd` on PATH or in `/usr/sbin`, or the one in the variable `HASP_MYSQLD`. That may also be the
-/// `mysqld` of `MySQL` 8.4 or later. It needs Linux.
+/// The program is the one in the variable `HASP_MYSQLD`, or `mariadbd` on PATH or in `/usr/sbin`, or else
+/// `/usr/sbin/mysqld`. `MySQL` must be 8.0.30 or later. It needs Linux.
 ///
 /// # Examples
 ///
@@ -273,7 +273,13 @@ impl Program {
         // Debian installs it here, and the path of an ordinary user lacks this directory.
         let mut path = env::var_os("PATH").unwrap_or_default();
         path.push(":/usr/sbin");
-        let path = program::find("mariadbd", VARIABLE, "mariadb-server-core", env::var_os(VARIABLE), Some(path))?;
+        let named = env::var_os(VARIABLE);
+        // A package of MariaDB cannot be installed beside one of MySQL.
+        let mysql = Path::new("/usr/sbin/mysqld");
+        let path = match program::find("mariadbd", VARIABLE, "mariadb-server-core", named.clone(), Some(path)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound && named.is_none() && mysql.is_file() => mysql.into(),
+            found => found?,
+        };
         let path = fs::canonicalize(path)?;
         let version = Command::new(&path).args(["--no-defaults", "--version"]).output();
         let version =
