@@ -48,9 +48,17 @@ pub(crate) enum Request {
 }
 
 impl Request {
-    /// Whether a lock may end if this request waits for a whole [`PAUSE`].
-    fn is_urgent(self) -> bool {
-        matches!(self, Self::Renewal { deadline } if deadline.is_none_or(|deadline| deadline.remaining() <= PAUSE))
+    /// How many silent connections there may be before this request pauses.
+    fn tolerated_silent(self) -> usize {
+        /// A holder may stop this long before its deadline, as `hasp run` does by default.
+        const GRACE: Duration = Duration::from_secs(10);
+
+        match self {
+            Self::Read | Self::Write => CONNECTIONS,
+            // The other requests pause first, so that a held lock can still follow a failover at once.
+            Self::Renewal { deadline: Some(deadline) } if deadline.remaining() > PAUSE + GRACE => 2 * CONNECTIONS,
+            Self::Renewal { .. } => usize::MAX,
+        }
     }
 }
 
@@ -295,7 +303,7 @@ impl State {
     fn may_log_in(&self, request: Request) -> bool {
         let lasts = |until: Option<Moment>| until.is_some_and(|until| !until.remaining().is_zero());
         let silent = Arc::strong_count(&self.silent) - 1;
-        if silent > CONNECTIONS && lasts(self.paused_until) && !request.is_urgent() {
+        if silent > request.tolerated_silent() && lasts(self.paused_until) {
             return false;
         }
         self.places_in_use() < if lasts(self.restrained_until) { 1 } else { CONNECTIONS }
@@ -378,12 +386,16 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn silent_connections_delay_no_renewal_whose_lock_would_end_meanwhile() {
-        let renewal = |left| Request::Renewal { deadline: Some(Moment::now().saturating_add(left)) };
+    async fn silent_connections_delay_renewals_last_and_never_near_their_deadline() {
+        let renewal =
+            |seconds| Request::Renewal { deadline: Some(Moment::now().saturating_add(Duration::from_secs(seconds))) };
         let mut state = State::default();
-        let _silent = [(); 100].map(|()| state.count_silent());
-        assert!(!state.may_log_in(renewal(PAUSE * 2)));
-        assert!(state.may_log_in(renewal(PAUSE)));
+        let _silent = [(); 2 * CONNECTIONS].map(|()| state.count_silent());
+        assert!(state.may_log_in(renewal(21)));
+
+        let _more = [(); 100].map(|()| state.count_silent());
+        assert!(!state.may_log_in(renewal(21)));
+        assert!(state.may_log_in(renewal(20)));
         assert!(state.may_log_in(Request::Renewal { deadline: None }));
     }
 }
