@@ -22,8 +22,9 @@ const CLOSED: &[u16] = &[1053, 1927, 4031, 1158, 1159, 1160, 1161];
 const INTERRUPTED: &[u16] = &[1317, 1969, 3024, 1180, 3100, 3101, 2002, 2003, 2006, 2013, 9001, 9002];
 const NO_CONNECTION_LEFT: &[u16] = &[1040, 1203, 1226, 1135];
 const FULL: &[u16] = &[1021, 1114];
-/// A wrong password, an expired one, a locked account, and a host without an account.
-const LOGIN: &[u16] = &[1045, 1698, 1820, 1862, 3118, 4151, 1130];
+/// A wrong password, an expired one, a locked account, a host without an account, and a missing plugin. MySQL may also
+/// report the last for a user that does not exist.
+const LOGIN: &[u16] = &[1045, 1698, 1820, 1862, 3118, 4151, 1130, 1524];
 const PERMISSION: &[u16] = &[1044, 1142, 1143];
 const NO_DATABASE: u16 = 1049;
 const HOST_BLOCKED: u16 = 1129;

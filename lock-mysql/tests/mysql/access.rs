@@ -50,6 +50,11 @@ async fn a_user_logs_in_with_a_password_and_needs_no_create_once_the_table_exist
         assert_eq!(backend.release(&acquire(&backend, &claim("a")).await).await.unwrap(), Release::Released);
     }
     assert_error(&refusal(&url.replace("hunter2", "hunter22")).await, Rejected, "check user and password");
+    // For a user that does not exist, MySQL chooses a plugin at random.
+    for number in 0..20 {
+        let unknown = url.replace("app:", &format!("nobody{number}:"));
+        assert_error(&refusal(&unknown).await, Rejected, "check user and password");
+    }
     assert_error(&refusal(&url.replace("/hasp", "/other")).await, Rejected, "the name of the database");
 }
 
