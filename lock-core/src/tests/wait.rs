@@ -1,4 +1,4 @@
-//! Tests of how often an idle waiter tries to acquire, without a store.
+//! Tests of how often a waiter tries to acquire, without a store.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -143,6 +143,20 @@ async fn a_waiter_that_is_woken_in_vain_resets_its_idle_interval() {
     assert_eq!(sleeps[0], Duration::ZERO, "{sleeps:?}");
     assert!(is_of(sleeps[1], FLOOR) && is_of(sleeps[2], FLOOR * 2), "{sleeps:?}");
     waiter.end().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiter_that_keeps_losing_tries_once_after_each_release_and_without_a_pause() {
+    for turn in [ms(1), ms(5), ms(50)] {
+        let waiter = Waiter::start(Signal::new(), None).await;
+        for lost in 0..100 {
+            let released_at = Moment::now();
+            waiter.signal.wake_after_release();
+            tokio::time::sleep(turn).await;
+            assert_eq!(waiter.sleeps(released_at), [Duration::ZERO], "after {lost} lost races, with turns of {turn:?}");
+        }
+        waiter.end().await;
+    }
 }
 
 #[tokio::test(start_paused = true)]
