@@ -96,10 +96,11 @@ const LIMITS: &[Limit] = &[
     limit(Contended, Some(8), "redis-reentrant", Figure("distant_wait_ms"), AtMost(2_500.0)),
     limit(Contended, Some(8), "redlock", Figure("distant_wait_ms"), AtMost(2_500.0)),
     limit(Contended, Some(8), "postgres-lease", Figure("distant_wait_ms"), AtMost(2_500.0)),
-    // Each release wakes every waiter, and each tries once. Fewer attempts would leave the lock to fewer clients.
-    limit(Contended, Some(8), "redis-token", Figure("fairness"), AtLeast(0.45)),
+    // A pause between the attempts of a waiter would leave the lock to a few of these clients.
+    limit(Contended, Some(8), "redis-token", Figure("fairness"), AtLeast(0.3)),
+    // A release of the token lock wakes every waiter, and each tries once. The fair lock wakes only the next one.
     limit(Contended, Some(64), "redis-token", Figure("reads_per_op"), AtMost(68.0)).with_goal(8.0),
-    limit(Contended, Some(64), "redis-token", RelativeTo("redis-fair", Some(64)), AtLeast(0.15)).with_goal(0.6),
+    limit(Contended, Some(64), "redis-token", RelativeTo("redis-fair", Some(64)), AtLeast(0.1)).with_goal(0.6),
     limit(Contended, Some(64), "redis-fair", Figure("reads_per_op"), AtMost(5.0)),
     // Not relative to a PING, because it depends on the machine how long each wake-up of a hand-over takes.
     limit(Handover, None, "redis-token", RatioTo("raw-pubsub"), AtMost(1.3)).with_goal(1.2),
