@@ -63,7 +63,7 @@ build_programs() {
     cargo build --quiet --workspace --all-features --examples --bin hasp --bin lock-bench --bin compat-interface
 }
 
-readonly CARGO_DENY=0.20.2
+readonly CARGO_DENY=0.22.3
 
 # In a build of the workspace, a dependency has the features that any of the crates enables. So a crate may compile
 # there and fail for its users, who get only the features that this crate enables. Only published crates have users.

@@ -85,7 +85,6 @@ enum Command {
 }
 
 /// Runs the program.
-#[must_use]
 pub(crate) fn run() -> ExitCode {
     let cli = match parse() {
         Ok(cli) => cli,

@@ -229,7 +229,7 @@ impl Checked {
         for checked in &self.0 {
             let CheckedLimit { limit, measured, repeated } = checked;
             let figures = limit.workload.info().figures;
-            let title_of = |name| figures.iter().find(|figure| figure.name == name).map(title).unwrap_or_default();
+            let title_of = |name| figures.iter().find(|figure| figure.name == name).map_or_default(title);
             let value = match limit.value {
                 RatioTo(floor) => format!("relative to {floor}"),
                 RelativeTo(other, None) => format!("relative to {other}"),

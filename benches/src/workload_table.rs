@@ -18,7 +18,7 @@ pub(crate) fn table_of(workload: Workload, measurements: &[Measurement], medium:
     let titles = figures.iter().map(title).chain(ratios.iter().copied().map(ToOwned::to_owned));
     let mut table = medium.table([info.name].into_iter().chain(titles));
     for measurement in measurements {
-        let at = measurement.at.map(|at| format!(", {at}")).unwrap_or_default();
+        let at = measurement.at.map_or_default(|at| format!(", {at}"));
         let name = format!("{}{at}", measurement.subject);
         let name = if measurement.has_broken() { wrong(format!("{name} BROKE")) } else { Cell::new(name) };
         let figures = figures.iter().map(|info| match measurement.figures.get(&info.name) {

@@ -17,7 +17,7 @@ const LIMIT: usize = 64 * 1024;
 /// The variable for a command that runs under `guards`.
 pub(crate) fn variable(guards: &[LockGuard]) -> (&'static str, String) {
     let own = guards.iter().map(|guard| {
-        let token = guard.fencing_token().map(|token| token.to_string()).unwrap_or_default();
+        let token = guard.fencing_token().map_or_default(|token| token.to_string());
         format!("{}\t{token}\t{}", guard.key(), guard.grant().claim.label.as_deref().unwrap_or_default())
     });
     let mut length = 0;

@@ -8,8 +8,8 @@ use lock_core::backend::Inspection;
 pub(crate) fn label(command: &str, pid: u32) -> String {
     // `getpwuid` is avoided, because it may wait for a server such as LDAP.
     let user = ["LOGNAME", "USER"].iter().find_map(|name| std::env::var(name).ok().filter(|user| !user.is_empty()));
-    let user = user.map(|user| format!(", user {user}")).unwrap_or_default();
-    let host = nix::unistd::gethostname().map(|host| format!(" on {}", host.to_string_lossy())).unwrap_or_default();
+    let user = user.map_or_default(|user| format!(", user {user}"));
+    let host = nix::unistd::gethostname().map_or_default(|host| format!(" on {}", host.to_string_lossy()));
     let mut label = printable(&format!("{command} (pid {pid}{host}{user})"));
     while label.len() > Options::MAX_LABEL_LEN {
         label.pop();

@@ -66,7 +66,7 @@ pub fn verifier(ca_certificates: Vec<CertificateDer<'static>>) -> Option<Arc<dyn
 pub fn check_dates(certificate: &CertificateDer<'_>, time: UnixTime) -> Result<(), CertificateError> {
     // `Raw` accepts a serial number of any length, as rustls does.
     let parsed = CertificateInner::<Raw>::from_der(certificate).map_err(|_| CertificateError::BadEncoding)?;
-    let dates = parsed.tbs_certificate.validity;
+    let dates = parsed.tbs_certificate().validity();
     let [not_before, not_after] =
         [dates.not_before, dates.not_after].map(|date| UnixTime::since_unix_epoch(date.to_unix_duration()));
     if time < not_before {

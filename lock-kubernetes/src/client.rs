@@ -106,7 +106,7 @@ impl Client {
         let (Some(scheme @ ("http" | "https")), Some(host)) = (url.scheme_str(), url.host()) else {
             return Err(Problem::invalid("`server` in the kubeconfig must be a URL that begins with https://"));
         };
-        let server = format!("{scheme}://{host}{}", url.port().map(|port| format!(":{port}")).unwrap_or_default());
+        let server = format!("{scheme}://{host}{}", url.port().map_or_default(|port| format!(":{port}")));
         let proxy = config.proxy_url.as_ref().and_then(Uri::host).map(|host| format!(" through the proxy {host}"));
         let (has_tls, skips_check) = (scheme == "https", config.accept_invalid_certs);
         let logins = LoginCache::new(config, options.login_timeout()).await?;

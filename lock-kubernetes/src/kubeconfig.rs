@@ -202,7 +202,7 @@ fn unreadable(error: &KubeconfigError) -> Problem {
     Problem::invalid(match error {
         // The parser's message quotes the file, which has the login.
         KubeconfigError::Parse(error) => {
-            let line = error.location().map(|at| format!(" in line {}", at.line())).unwrap_or_default();
+            let line = error.location().map_or_default(|at| format!(" in line {}", at.line()));
             format!("the kubeconfig has a mistake{line}; check it with `kubectl config view`")
         }
         KubeconfigError::CurrentContextNotSet => {

@@ -438,8 +438,7 @@ impl Backend for Kubernetes {
         let record = self.call_patiently("inspect", key, Lease::default().ttl(), || self.0.api.get(&name)).await?;
         Ok(record
             .filter(|record| record.is_held(self.0.clock_margin))
-            .map(|held| held.inspection(self.0.clock_margin))
-            .unwrap_or_default())
+            .map_or_default(|held| held.inspection(self.0.clock_margin)))
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<LockKey>> {

@@ -276,7 +276,7 @@ fn remedy(error: &rustls::Error) -> &'static str {
 }
 
 fn root_cause(error: &(dyn StdError + 'static)) -> String {
-    causes(error).last().map(ToString::to_string).unwrap_or_default()
+    causes(error).last().map_or_default(ToString::to_string)
 }
 
 /// An error and its causes. `source` of an I/O error skips the error that it wraps.

@@ -3,7 +3,6 @@
 //! The server's bookmarks are too rare to show that a watch is alive. So each watch lasts for a few seconds, and the
 //! next one begins at its last version, on the same connection.
 
-use std::convert::Infallible;
 use std::sync::{Mutex, MutexGuard, Once, PoisonError};
 use std::time::Duration;
 
@@ -43,7 +42,7 @@ impl Watch {
     }
 
     /// Watches the Lease, from the last version seen. While the watch fails, the waiter polls.
-    pub(crate) async fn follow(&self, api: &Api, name: &str, warning: &Once) -> Infallible {
+    pub(crate) async fn follow(&self, api: &Api, name: &str, warning: &Once) -> ! {
         /// The pause after the server has said that a permission is missing.
         const AFTER_REFUSAL: Duration = Duration::from_secs(60);
 

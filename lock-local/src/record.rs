@@ -10,7 +10,7 @@ pub(crate) struct Record {
 
 impl Record {
     pub(crate) fn new(prefix: &str, key: &str, token: u64, label: Option<&str>) -> Self {
-        let label = label.map(|label| format!("{token} {} {label}\n", label.len())).unwrap_or_default();
+        let label = label.map_or_default(|label| format!("{token} {} {label}\n", label.len()));
         Self { bytes: format!("{prefix}\n{key}\n{label}").into_bytes() }
     }
 

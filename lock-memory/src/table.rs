@@ -227,7 +227,7 @@ impl Entry {
     }
 
     fn inspect(&self, now: Moment) -> Inspection {
-        let mut seen = self.hold.as_ref().map(|hold| hold.inspect(now)).unwrap_or_default();
+        let mut seen = self.hold.as_ref().map_or_default(|hold| hold.inspect(now));
         seen.waiters = u64::try_from(self.queue.len()).ok();
         seen
     }

@@ -37,7 +37,7 @@ impl Connection {
         if let Some(error) = wrong_url(url, strategy) {
             return Err(error);
         }
-        let login = options.secrets.as_ref().map(Secrets::current).unwrap_or_default();
+        let login = options.secrets.as_ref().map_or_default(Secrets::current);
         if login.authority().is_some() || login.certificate().is_some() {
             let message = "these strategies take no certificates from secrets; remove them, or use `from_manager`";
             return Err(Error::new(ErrorKind::InvalidInput, Effect::None, strategy, "connect", message));

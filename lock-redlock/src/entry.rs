@@ -66,7 +66,7 @@ pub(crate) struct Entry {
 
 impl Entry {
     pub(crate) fn new(names: Names, claim: &Claim) -> Self {
-        let label = claim.label.as_ref().map(|label| format!(":{label}")).unwrap_or_default();
+        let label = claim.label.as_ref().map_or_default(|label| format!(":{label}"));
         Self { names, claim: format!("{:032x}", claim.id.bits()), label }
     }
 

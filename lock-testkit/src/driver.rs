@@ -39,14 +39,12 @@ type Failure = Box<dyn Error + Send + Sync>;
 ///     lock_testkit::driver::serve(async |address, _lease| MyBackend::connect(address).await)
 /// }
 /// ```
-#[must_use]
 pub fn serve<B: Backend>(connect: impl AsyncFnOnce(&str, Duration) -> lock_core::Result<B>) -> ExitCode {
     serve_with(async |address, ttl| Ok(Client::new(Arc::new(connect(address, ttl).await?), ttl)), Client::answer)
 }
 
 /// As [`serve`], for Hasp's own drivers whose lock is not a bare backend. `answer` gets the words of each line.
 #[doc(hidden)]
-#[must_use]
 pub fn serve_with<C>(
     connect: impl AsyncFnOnce(&str, Duration) -> lock_core::Result<C>,
     answer: impl AsyncFnMut(&mut C, &[&str]) -> Result<String, Failure>,

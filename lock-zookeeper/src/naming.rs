@@ -29,7 +29,7 @@ impl Naming {
     /// The mode comes before `-lock-` or `__lock__`, because other clients ignore a node whose name ends differently.
     pub(crate) fn stem(self, claim: ClaimId, mode: Mode) -> String {
         let hex = format!("{:032x}", claim.bits());
-        let size = mode.stored_size().map(|size| format!("{}{size}", self.size_mark())).unwrap_or_default();
+        let size = mode.stored_size().map_or_default(|size| format!("{}{size}", self.size_mark()));
         match self {
             Self::Curator => {
                 format!("_c_{}-{}-{}-{}-{}{size}-lock-", &hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..])

@@ -66,7 +66,7 @@ impl Servers {
             }
             let port = if port.is_empty() { Some(PORT) } else { port.parse().ok().filter(|&port: &u16| port > 0) };
             let port = port.ok_or_else(|| fault("has no port (a number from 1 to 65535) after its last `:`"))?;
-            chroot = path.map(|path| format!("/{path}")).unwrap_or_default();
+            chroot = path.map_or_default(|path| format!("/{path}"));
             let written = parts[at][..parts[at].len() - chroot.len()].to_owned();
             servers.push(Server { host: host.to_owned(), port, is_tls, written });
         }

@@ -73,7 +73,7 @@ impl Item<'_> {
     }
 
     fn lines(&self, remedy_label: &str) -> [String; 3] {
-        let harm = self.harm.map(|harm| format!("{}: ", harm.in_words())).unwrap_or_default();
+        let harm = self.harm.map_or_default(|harm| format!("{}: ", harm.in_words()));
         let titles: Vec<_> = self.entries.iter().copied().map(title).collect();
         let heading = format!("{harm}{}:", titles.join("; "));
         [heading, self.cause.to_owned(), format!("{remedy_label} {}", self.remedy)]

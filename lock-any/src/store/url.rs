@@ -457,7 +457,7 @@ fn directory(address: &str) -> Result<String, String> {
 
 /// What follows `kubernetes`. There is no default, because machines with different contexts would use different locks.
 fn namespace(address: &str) -> Result<String, String> {
-    match address.strip_prefix(':').map(input::clean).unwrap_or_default() {
+    match address.strip_prefix(':').map_or_default(input::clean) {
         "" => refuse("names no namespace; write kubernetes:NAMESPACE"),
         other if other.contains(['/', '@', ':']) => {
             refuse("has more than a namespace; write kubernetes:NAMESPACE, and name the cluster with ?kubeconfig=FILE")

@@ -160,7 +160,7 @@ impl Report {
                 Level::Danger => "DANGER",
             };
             let at = if servers.is_empty() { String::new() } else { format!(" ({})", servers.join(", ")) };
-            let fix = fix.as_ref().map(|fix| format!("; {fix}")).unwrap_or_default();
+            let fix = fix.as_ref().map_or_default(|fix| format!("; {fix}"));
             let (found, meaning) = (printable(&format!("{found}{at}")), printable(&format!("{meaning}{fix}")));
             findings.add_row([level, check, &found, &meaning]);
         }

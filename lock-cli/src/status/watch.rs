@@ -1,7 +1,6 @@
 //! `hasp status --watch`.
 
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::io::{IsTerminal, stdout};
 use std::time::SystemTime;
 
@@ -34,7 +33,7 @@ pub(super) async fn run(mut reader: Reader, are_named: bool, json: bool) -> Resu
     }
 }
 
-async fn refresh_table(mut reader: Reader, first: Vec<LockState>, are_named: bool) -> Result<Infallible, Failure> {
+async fn refresh_table(mut reader: Reader, first: Vec<LockState>, are_named: bool) -> Result<!, Failure> {
     const CLEAR: &str = "\x1b[2J";
     const GO_TO_THE_TOP: &str = "\x1b[H";
     const CLEAR_REST_OF_LINE: &str = "\x1b[K";
@@ -67,7 +66,7 @@ async fn refresh_table(mut reader: Reader, first: Vec<LockState>, are_named: boo
     }
 }
 
-async fn print_changes(mut reader: Reader, first: Vec<LockState>, json: bool) -> Result<Infallible, Failure> {
+async fn print_changes(mut reader: Reader, first: Vec<LockState>, json: bool) -> Result<!, Failure> {
     let (mut reading, mut last_problem) = (Reading::Locks(first), None);
     let mut before = HashMap::new();
     loop {
@@ -124,7 +123,7 @@ fn line(lock @ LockState { key, found, .. }: &LockState) -> String {
     if !found.held {
         return format!("{time} {key}: free{waiters}\n");
     }
-    let token = found.fencing_token.map(|token| format!(", token {token}")).unwrap_or_default();
+    let token = found.fencing_token.map_or_default(|token| format!(", token {token}"));
     format!("{time} {key}: held by {}{token}{waiters}\n", holder::name(found))
 }
 

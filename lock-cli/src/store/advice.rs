@@ -33,7 +33,7 @@ fn about_login(store: &Store, error: &Error) -> Option<String> {
             .to_owned()
     } else if store.urls.iter().all(|url| !url.password.is_empty()) {
         let (url, password) = (&store.sources.url, &store.sources.password);
-        let extras = store.clean_login().map(|clean| format!(" ({})", clean.extras)).unwrap_or_default();
+        let extras = store.clean_login().map_or_default(|clean| format!(" ({})", clean.extras));
         let other = if store.scheme() == Scheme::RedisSentinel { ", or ?sentinel-password" } else { "" };
         format!("check the user in {url}, and the password in {password}{extras}{other}")
     } else {

@@ -21,7 +21,6 @@
 //! }
 //! ```
 
-use std::convert::Infallible;
 use std::future::{poll_fn, ready};
 use std::pin::pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -135,7 +134,7 @@ impl<C: Default + Send, A: Clone + Send + Sync + 'static> Running<'_, C, A> {
     where
         F: Future<Output = Vec<A>> + Send + 'static,
     {
-        match self.in_turn(bytes, add, ready(Ok::<_, Infallible>(())), |calls, ()| send(calls)).await {
+        match self.in_turn(bytes, add, ready(Ok::<_, !>(())), |calls, ()| send(calls)).await {
             Ok(Outcome::Answered(answer)) => Some(answer),
             Ok(Outcome::Alone(())) => None,
         }

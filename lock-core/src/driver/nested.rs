@@ -2,7 +2,6 @@
 //!
 //! Such a wait is not refused, because the task may have passed its guard on, or may poll both futures.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -40,7 +39,7 @@ pub(super) fn explain_timeout(
 }
 
 /// Logs a warning if the current task holds the lock during all of a long wait. Each lease causes at most one.
-pub(super) async fn warn_of_long_wait(driver: &Driver, key: &LockKey) -> Infallible {
+pub(super) async fn warn_of_long_wait(driver: &Driver, key: &LockKey) -> ! {
     // Only a waiter whose process holds the key needs a timer.
     if driver.queue.is_filled(key, Mode::Exclusive) {
         let since = Moment::now();

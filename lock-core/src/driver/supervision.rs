@@ -9,7 +9,6 @@
 
 mod supervisor;
 
-use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -117,18 +116,18 @@ impl KeeperStarter<'_> {
 
     /// Makes sure that a keeper runs while this future is polled: it starts a missing keeper and replaces a late one.
     /// The caller needs the keeper's work now, so this checks the keeper at least once in each [`STALL_TIMEOUT`].
-    pub(crate) async fn keep_running(self) -> Infallible {
+    pub(crate) async fn keep_running(self) -> ! {
         // Boxed to keep the callers' futures small: many contain this future, but few poll it.
         Box::pin(self.check_repeatedly(Some(STALL_TIMEOUT))).await
     }
 
     /// Like [`keep_running`](Self::keep_running), but without periodic checks, for a caller that has its own timer.
-    async fn keep_running_on_demand(self) -> Infallible {
+    async fn keep_running_on_demand(self) -> ! {
         Box::pin(self.check_repeatedly(None)).await
     }
 
     /// Checks the keeper whenever one is wanted or may have stalled, and after each `interval`.
-    async fn check_repeatedly(self, interval: Option<Duration>) -> Infallible {
+    async fn check_repeatedly(self, interval: Option<Duration>) -> ! {
         let _dependant = Dependant::current(self.driver);
         loop {
             let mut wanted = pin!(self.driver.keeper_wanted.notified());

@@ -1,6 +1,5 @@
 //! Getting a turn in the local queue.
 
-use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
 
@@ -64,9 +63,9 @@ async fn wait_behind(
                 }
             }
             () = waiter.woken() => {}
-            never = &mut warning => match never {},
-            never = hurry_ahead(driver, outage.as_ref(), timeouts) => match never {},
-            never = watch_ahead(driver, waiter.ahead()) => match never {},
+            never = &mut warning => never,
+            never = hurry_ahead(driver, outage.as_ref(), timeouts) => never,
+            never = watch_ahead(driver, waiter.ahead()) => never,
         }
         if let Some(entry) = waiter.take_entry() {
             return Ok(entry);
@@ -75,8 +74,8 @@ async fn wait_behind(
 }
 
 /// Makes the task ahead try again before this one gives up, because the store may be back.
-async fn hurry_ahead(driver: &Driver, outage: Option<&Outage>, timeouts: Timeouts) -> Infallible {
-    let Some((outage, end)) = outage.zip(timeouts.end(driver, outage)) else { return std::future::pending().await };
+async fn hurry_ahead(driver: &Driver, outage: Option<&Outage>, timeouts: Timeouts) -> ! {
+    let Some((outage, end)) = outage.zip(timeouts.end(driver, outage)) else { std::future::pending().await };
     loop {
         outage.retry.notify_one();
         sleep_until(Backoff::halfway_to(end)).await;
@@ -85,10 +84,10 @@ async fn hurry_ahead(driver: &Driver, outage: Option<&Outage>, timeouts: Timeout
 
 /// The first waiter makes sure that whatever is ahead of it ends: a lost lease must leave the queue, and a keeper must
 /// send the pending releases.
-async fn watch_ahead(driver: &Arc<Driver>, ahead: Ahead) -> Infallible {
+async fn watch_ahead(driver: &Arc<Driver>, ahead: Ahead) -> ! {
     let held = match ahead {
         Ahead::Waiters => std::future::pending().await,
-        Ahead::Contender => return driver.keeper_starter().keep_running().await,
+        Ahead::Contender => driver.keeper_starter().keep_running().await,
         Ahead::Holder(held) => held,
     };
     supervision::lost(&Arc::downgrade(driver), &held).await;

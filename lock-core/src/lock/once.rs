@@ -3,7 +3,6 @@
 //! A failed write of the record is retried with the same claim. A new claim would mistake the first attempt for the
 //! record of another client.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -42,7 +41,7 @@ pub struct Once {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use = "the job may have failed, or may not have run here"]
 #[allow(clippy::exhaustive_enums, reason = "a job succeeds, fails or does not run")]
-pub enum Run<T, E = Infallible> {
+pub enum Run<T, E = !> {
     /// The job has run here, with this value.
     Done(T),
     /// The job has run here and failed. It is not recorded, so the next machine or call repeats it. A `match` on the

@@ -20,7 +20,7 @@ proptest! {
         port: Option<u16>,
         end in "/? ?",
     ) {
-        let url = format!("{scheme}{host}{}{end}", port.map(|port| format!(":{port}")).unwrap_or_default());
+        let url = format!("{scheme}{host}{}{end}", port.map_or_default(|port| format!(":{port}")));
         let endpoint = parse_all(vec![url.clone()]).unwrap().remove(0);
         prop_assert_eq!(&*endpoint.name, format!("{host}:{}", port.unwrap_or(default)));
         prop_assert_eq!(endpoint.url, url.trim());

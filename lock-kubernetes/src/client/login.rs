@@ -96,7 +96,7 @@ impl Login {
         let port = url.port_u16().filter(|port| *port != usual_port).map(|port| format!(":{port}"));
         let host = format!("{}{}", url.host().unwrap_or_default(), port.unwrap_or_default());
         request.headers_mut().insert(HOST, host.try_into().expect("the host of a URL is a valid header"));
-        *request.uri_mut() = url.into_parts().path_and_query.map(Uri::from).unwrap_or_default();
+        *request.uri_mut() = url.into_parts().path_and_query.map_or_default(Uri::from);
         Ok(request)
     }
 }

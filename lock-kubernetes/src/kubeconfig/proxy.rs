@@ -34,7 +34,7 @@ fn matches(entry: &str, server: &Uri) -> bool {
         name.strip_prefix('.').zip(server.host()).is_some_and(|(rest, host)| rest.eq_ignore_ascii_case(host));
     !is_parent
         && port_of(&url).is_none_or(|port| Some(port) == port_of(server))
-        && Matcher::builder().all("any-proxy").no(name).build().intercept(server).is_none()
+        && Matcher::builder().all("any-proxy").no(name).build_lossy().intercept(server).is_none()
 }
 
 fn port_of(url: &Uri) -> Option<u16> {

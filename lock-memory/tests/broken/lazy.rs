@@ -301,8 +301,7 @@ impl Backend for LazyStore {
             seen.holder = Some(format!("{:032x}", row.claim.id.bits()));
             seen.label = row.claim.label.as_deref().map(str::to_owned);
             seen.fencing_token = Some(FencingToken::new(row.token));
-            seen.remaining =
-                Some(row.ends.remaining()).filter(|_| !self.has(Flaw::Shortens { reports_remaining: false }));
+            seen.remaining = (!self.has(Flaw::Shortens { reports_remaining: false })).then(|| row.ends.remaining());
         }
         Ok(seen)
     }

@@ -60,7 +60,7 @@ impl Names {
             let table = literal(&self.apply("hasp_lease"));
             return format!("{}{table}::regclass{}", self.apply(before), self.apply(after));
         }
-        let schema = self.schema().map(|schema| quoted(schema) + ".").unwrap_or_default();
+        let schema = self.schema().map_or_default(|schema| quoted(schema) + ".");
         let mut applied = String::with_capacity(sql.len() + 64);
         let mut parts = sql.split("hasp_");
         applied.extend(parts.next());

@@ -140,7 +140,7 @@ pub(crate) async fn lease_at(url: &str) -> Result<Lease> {
 /// Answers each login without TLS with this error. `file` is the server's source file that raises it.
 pub(crate) async fn refusing(code: &str, message: &str, file: Option<&str>) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let file = file.map(|file| format!("F{file}\0")).unwrap_or_default();
+    let file = file.map_or_default(|file| format!("F{file}\0"));
     let (addr, fields) = (listener.local_addr().unwrap(), format!("SFATAL\0C{code}\0M{message}\0{file}\0"));
     let reply = [b"E", &u32::try_from(fields.len() + 4).unwrap().to_be_bytes()[..], fields.as_bytes()].concat();
     tokio::spawn(async move {

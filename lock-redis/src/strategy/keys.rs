@@ -89,7 +89,7 @@ pub(crate) fn of_hold(claim: &Claim) -> String {
 pub(crate) fn push_hex(text: &mut String, bits: u128) {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
     let mut digits = [0; ID_DIGITS];
-    for (two, byte) in digits.chunks_exact_mut(2).zip(bits.to_be_bytes()) {
+    for (two, byte) in digits.as_chunks_mut::<2>().0.iter_mut().zip(bits.to_be_bytes()) {
         two[0] = DIGITS[usize::from(byte >> 4)];
         two[1] = DIGITS[usize::from(byte & 15)];
     }

@@ -184,7 +184,7 @@ async fn repeat_releases(records: &Records, plain: &dyn Backend) {
 }
 
 async fn repeat(plain: &dyn Backend, entry: &Entry) -> Result<()> {
-    let delay = entry.free_at.map(Moment::remaining).unwrap_or_default();
+    let delay = entry.free_at.map_or_default(Moment::remaining);
     if delay.is_zero() {
         return plain.release(&entry.grant).await.map(drop);
     }

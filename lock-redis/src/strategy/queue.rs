@@ -212,7 +212,7 @@ impl Queue {
         input: &ScriptInput,
         ticket: Option<&AtomicU64>,
     ) -> Result<Answer> {
-        let ticket_text = ticket.map(|ticket| ticket.load(Ordering::Relaxed).to_string()).unwrap_or_default();
+        let ticket_text = ticket.map_or_default(|ticket| ticket.load(Ordering::Relaxed).to_string());
         let [value, entry, fence_ttl, publish, channels, pickup_ttl] = input.common_args();
         let (ttl, life) = (&*input.ttl.millis, &*self.life);
         let args = [value, entry, fence_ttl, publish, channels, pickup_ttl, ttl, life, &ticket_text];

@@ -177,7 +177,7 @@ proptest! {
     ) {
         let text = |word: &str| Value::BulkString(word.into());
         let answer = if is_resp3 {
-            Value::Map(words.chunks_exact(2).map(|pair| (text(pair[0]), text(pair[1]))).collect())
+            Value::Map(words.as_chunks::<2>().0.iter().map(|&[key, value]| (text(key), text(value))).collect())
         } else {
             Value::Array(words.iter().copied().map(text).collect())
         };

@@ -30,7 +30,7 @@ fn mode(claim: usize) -> Mode {
 }
 
 fn size(claim: usize) -> String {
-    SIZES[claim].map(|size| format!("~{size}")).unwrap_or_default()
+    SIZES[claim].map_or_default(|size| format!("~{size}"))
 }
 
 fn value(claim: usize) -> String {

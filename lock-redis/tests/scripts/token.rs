@@ -72,7 +72,7 @@ fn requests_in_any_order_do_what_the_model_does() {
         let (claim, ttl, wake_up) = (["a", "a", "b:label"][rng.usize(..3)], 10 * rng.i64(1..5), WakeUp::random(rng));
         let fence_ttl = (rng.u8(..3) > 0).then_some(3 * ttl);
         let keys: &[_] = if fence_ttl.is_some() { &[LOCK, FENCE] } else { &[LOCK] };
-        let (token, is_stale) = fence_ttl.map(|_| random_token(data, rng)).unwrap_or_default();
+        let (token, is_stale) = fence_ttl.map_or_default(|_| random_token(data, rng));
         match rng.u8(..16) {
             0..5 => {
                 let script = if fence_ttl.is_some() { SCRIPTS.acquire } else { ACQUIRE_UNFENCED };

@@ -242,7 +242,7 @@ impl EtcdClusterBuilder {
         }
         let member = |(index, (client, peer, tls)): (usize, (Port, Port, Option<Port>))| {
             let (client_url, peer_url) = (url_of(&client), url_of(&peer));
-            let tls_url = tls.as_ref().map(|port| format!(",{}", tls_url_of(port))).unwrap_or_default();
+            let tls_url = tls.as_ref().map_or_default(|port| format!(",{}", tls_url_of(port)));
             let mut arguments = [
                 ("--name", format!("m{index}")),
                 ("--data-dir", directory.join(format!("m{index}")).display().to_string()),

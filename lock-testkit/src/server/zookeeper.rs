@@ -359,8 +359,7 @@ impl ZooKeeperEnsembleBuilder {
         let mut members = Vec::new();
         for (member, own) in ports.iter().enumerate() {
             let tls = self.tls.as_ref().zip(own.tls.as_ref());
-            let tls =
-                tls.map(|(lines, port)| format!("{lines}secureClientPort={}\n", port.number())).unwrap_or_default();
+            let tls = tls.map_or_default(|(lines, port)| format!("{lines}secureClientPort={}\n", port.number()));
             let config = format!(
                 "tickTime={}\ninitLimit=100\nsyncLimit=25\nclientPortAddress=127.0.0.1\nclientPort={}\n\
                  maxClientCnxns=0\n4lw.commands.whitelist=*\nadmin.enableServer=false\n{tls}{}{}",

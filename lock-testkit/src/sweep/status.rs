@@ -1,6 +1,5 @@
 //! Tells the user how far a sweep has come.
 
-use std::convert::Infallible;
 use std::fmt;
 use std::sync::Mutex;
 use std::time::Duration;
@@ -34,7 +33,7 @@ impl fmt::Display for Status {
 }
 
 /// Prints the status again and again. The pauses grow, so that a long sweep does not flood a log.
-pub(super) async fn show(backend: &str, status: &Mutex<Status>, mut print: impl FnMut(String) + Send) -> Infallible {
+pub(super) async fn show(backend: &str, status: &Mutex<Status>, mut print: impl FnMut(String) + Send) -> ! {
     let (mut pause, mut passed) = (FIRST_PAUSE, Duration::ZERO);
     loop {
         tokio::time::sleep(pause).await;

@@ -20,7 +20,7 @@ proptest! {
     ) {
         let (mut written, mut named) = (Vec::new(), Vec::new());
         for (scheme, host, port) in &given {
-            written.push(format!("{scheme}{host}{}", port.map(|port| format!(":{port}")).unwrap_or_default()));
+            written.push(format!("{scheme}{host}{}", port.map_or_default(|port| format!(":{port}"))));
             named.push(format!("{host}:{}", port.unwrap_or(2181)));
         }
         let servers = Servers::parse(&(written.join(",") + &chroot)).unwrap();

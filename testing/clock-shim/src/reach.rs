@@ -39,7 +39,8 @@ impl Snapshot {
         let mut program = Vec::new();
         self.program.read_to_end(&mut program)?;
         // The size of a pointer follows. Without it, this function would find its own constant.
-        let is_go = program.chunks_exact(ALIGNMENT).any(|bytes| bytes[GO.len()] == 8 && bytes.starts_with(GO));
+        let is_go =
+            program.as_chunks::<ALIGNMENT>().0.iter().any(|bytes| bytes[GO.len()] == 8 && bytes.starts_with(GO));
         Ok(self.has_library && !is_go)
     }
 }

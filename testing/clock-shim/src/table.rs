@@ -50,7 +50,7 @@ impl Table {
         // With this limit the sum of a common and an own offset cannot overflow.
         const FURTHEST: i64 = i64::MAX / 2;
         let sum = |offset: i64| offset.checked_add(nanoseconds).filter(|sum| (-FURTHEST..=FURTHEST).contains(sum));
-        match self.word(at).fetch_update(Ordering::SeqCst, Ordering::SeqCst, sum) {
+        match self.word(at).try_update(Ordering::SeqCst, Ordering::SeqCst, sum) {
             Ok(_) => Ok(()),
             Err(_offset) => {
                 Err(io::Error::new(io::ErrorKind::InvalidInput, "a clock cannot be stepped by more than 146 years"))

@@ -358,7 +358,7 @@ impl Scenario {
         let is_left_out = matches!(outcome.observed, Observed::LeftOut(_));
         // The time line of a driver shows why the fault did not take effect.
         let recording = (!is_left_out || (case.is_driver() && !events.is_empty())).then(|| play.recording());
-        let sent = strategy.driver().map(|driver| Sent::new(driver, &events, &log)).unwrap_or_default();
+        let sent = strategy.driver().map_or_default(|driver| Sent::new(driver, &events, &log));
         Outcome { recording, sent, ..outcome }
     }
 

@@ -94,7 +94,7 @@ impl Workload {
 
     /// Its name on the command line.
     pub fn name(self) -> String {
-        self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+        self.to_possible_value().map_or_default(|value| value.get_name().to_owned())
     }
 
     /// Its name and the value of its parameter, as in "throughput, 256 tasks".

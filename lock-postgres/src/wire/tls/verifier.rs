@@ -53,7 +53,9 @@ impl ServerCertVerifier for Verifier {
         let (parsed, fields) = (ParsedCertificate::try_from(certificate)?, fields(certificate));
         match &fields {
             // A trusted self-signed certificate, which rustls would refuse if it is marked as a CA.
-            Some(fields) if fields.issuer == fields.subject && ca_certificates.iter().any(|one| one == certificate) => {
+            Some(fields)
+                if fields.issuer() == fields.subject() && ca_certificates.iter().any(|one| one == certificate) =>
+            {
                 check_dates(certificate, now)?;
             }
             _ => {
@@ -104,11 +106,11 @@ impl ServerCertVerifier for Verifier {
 }
 
 fn fields(certificate: &CertificateDer<'_>) -> Option<Fields> {
-    CertificateInner::from_der(certificate).ok().map(|certificate| certificate.tbs_certificate)
+    CertificateInner::from_der(certificate).ok().map(|certificate| certificate.tbs_certificate().clone())
 }
 
 fn may_sign_any_name(ca: &CertificateDer<'_>) -> bool {
-    fields(ca).is_some_and(|fields| matches!(fields.get::<NameConstraints>(), Ok(None)))
+    fields(ca).is_some_and(|fields| matches!(fields.get_extension::<NameConstraints>(), Ok(None)))
 }
 
 /// Whether the certificate names the host in a way that libpq accepts and rustls does not: with a final dot, with an IP
@@ -120,7 +122,7 @@ fn has_legacy_name(fields: &Fields, host: &str) -> bool {
         (Some(domain), Some((_, rest))) => domain.eq_ignore_ascii_case(rest.as_bytes()),
         _ => name.eq_ignore_ascii_case(host.as_bytes()),
     };
-    let Ok(alternatives) = fields.get::<SubjectAltName>() else { return false };
+    let Ok(alternatives) = fields.get_extension::<SubjectAltName>() else { return false };
     let mut has_that_kind = false;
     for name in alternatives.into_iter().flat_map(|(_, names)| names.0) {
         match name {
@@ -130,6 +132,6 @@ fn has_legacy_name(fields: &Fields, host: &str) -> bool {
             _ => {}
         }
     }
-    let common = fields.subject.0.iter().flat_map(|part| part.0.iter()).find(|part| part.oid == COMMON_NAME);
+    let common = fields.subject().iter().find(|part| part.oid == COMMON_NAME);
     !has_that_kind && common.is_some_and(|name| fits(name.value.value()))
 }

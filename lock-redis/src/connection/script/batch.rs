@@ -20,7 +20,6 @@
 //! A full server lets a script continue once its first write has succeeded. So if a batch contains a repeated
 //! acquisition, a re-entry or a waiter of `Fair`, it may create its other locks although the server is full.
 
-use std::convert::Infallible;
 use std::fmt;
 use std::future::ready;
 use std::sync::Arc;
@@ -84,7 +83,7 @@ impl Batches {
         self: &Arc<Self>,
         running: &Running<'_, Calls, Answer>,
         call: &Call<'_>,
-    ) -> impl Future<Output = Result<Outcome<Answer, ()>, Infallible>> + Send {
+    ) -> impl Future<Output = Result<Outcome<Answer, ()>, !>> + Send {
         let send = move |calls: Calls, ()| {
             let batches = Arc::clone(self);
             async move { batches.run(&calls.list(&mut Vec::new())).await }

@@ -69,7 +69,7 @@ impl Claim<'_> {
     /// Without a ticket the claim does not wait; zero is a new ticket.
     pub(super) fn acquire(self, publish: &str, life: i64, ticket: Option<i64>) -> Request {
         let script = if self.is_writer() { OF_WRITER.acquire } else { OF_HOLD.acquire };
-        let ticket = ticket.map(|ticket| ticket.to_string()).unwrap_or_default();
+        let ticket = ticket.map_or_default(|ticket| ticket.to_string());
         self.request(script, publish, &[&self.ttl(), &life, &ticket])
     }
 

@@ -76,7 +76,7 @@ impl ApiServer {
     /// If the server refuses the request, with its message. The kind is `NotFound` for a 404.
     pub fn call(&self, method: &str, path: &str, body: Option<&Value>) -> io::Result<Value> {
         let format = if method == "PATCH" { "merge-patch+json" } else { "json" };
-        let answer = self.exchange(method, path, format, &body.map(Value::to_string).unwrap_or_default())?;
+        let answer = self.exchange(method, path, format, &body.map_or_default(Value::to_string))?;
         Ok(serde_json::from_str(&answer).unwrap_or(Value::String(answer)))
     }
 

@@ -97,7 +97,7 @@ impl Monitored {
     /// The command's name, in capitals.
     #[must_use]
     pub fn name(&self) -> String {
-        self.arguments.first().map(|name| name.to_ascii_uppercase()).unwrap_or_default()
+        self.arguments.first().map_or_default(|name| name.to_ascii_uppercase())
     }
 
     /// Whether a script called the command.

@@ -1,4 +1,3 @@
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
@@ -45,7 +44,7 @@ impl Call<'_> {
     pub(crate) fn replies<T>(&self, replies: impl Future<Output = T>) -> impl Future<Output = Result<T, Failure>> {
         let limit = &self.session.dialer.request_timeout;
         // The future of an `async fn` would be twice as large.
-        limit.timeout(self.until.remaining(), replies.map(Ok::<T, Infallible>)).map(move |replies| match replies {
+        limit.timeout(self.until.remaining(), replies.map(Ok::<T, !>)).map(move |replies| match replies {
             Ok(Ok(replies)) => Ok(replies),
             Err(waited) => {
                 // The server answers in order, so the reply to a `sync` shows when the late replies have arrived.

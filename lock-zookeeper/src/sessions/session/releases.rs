@@ -2,7 +2,6 @@
 //!
 //! If a node is gone, or the server refuses to delete one, each release is sent alone and gets its own answer.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -56,7 +55,7 @@ impl Releases {
             }
         };
         let running = self.collected.enter();
-        let Ok::<_, Infallible>(outcome) = running.in_turn(path.len(), |all| all.push(path.into()), turn, send).await;
+        let Ok::<_, !>(outcome) = running.in_turn(path.len(), |all| all.push(path.into()), turn, send).await;
         match outcome {
             Outcome::Alone(_held_until_the_reply) => alone.await,
             Outcome::Answered(answer) => match answer? {

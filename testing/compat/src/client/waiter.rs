@@ -26,7 +26,7 @@ pub(crate) async fn run(url: &str, key: &str) -> Result<(), Box<dyn Error>> {
         () = advance_slowly() => return Err("the waiter was not woken".into()),
     };
     tokio::time::resume();
-    println!("{}", guard.fencing_token().map(|token| token.value().to_string()).unwrap_or_default());
+    println!("{}", guard.fencing_token().map_or_default(|token| token.value().to_string()));
     guard.release().await?;
     Ok(())
 }

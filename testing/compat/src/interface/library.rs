@@ -11,7 +11,7 @@ use crate::output::Result;
 use crate::promise::{AUTO_TRAITS, NEEDS_FEATURE};
 
 /// A release of Rust that writes [`FORMAT_VERSION`].
-const RUST: &str = "1.95";
+const RUST: &str = "1.100";
 
 /// Programs for a stable compiler cannot name these traits.
 const UNSTABLE: [&str; 3] = ["Freeze", "UnsafeUnpin", "StructuralPartialEq"];
@@ -26,8 +26,10 @@ fn items(json: &Path, name: &str) -> Result<Vec<String>> {
     let docs = read(json)?;
     let mut lines: Vec<String> = Vec::new();
     for public in Builder::from_rustdoc_json(json).omit_blanket_impls(true).build()?.items() {
-        let (item, line) = (&docs.index[&public.id()], without_foreign_modules(&public.to_string(), name));
-        let parent = public.parent_id().map(|id| &docs.index[&id].inner);
+        // public-api has an older version of rustdoc-types, which ignores the newer fields.
+        let item = &docs.index[&Id(public.id().0)];
+        let parent = public.parent_id().map(|id| &docs.index[&Id(id.0)].inner);
+        let line = without_foreign_modules(&public.to_string(), name);
         match (&item.inner, parent) {
             (ItemEnum::Function(_), Some(ItemEnum::Impl(block))) if block.trait_.is_some() => {}
             (ItemEnum::Impl(block), _) => match block.trait_.as_ref().map(|path| path.path.as_str()) {
@@ -47,7 +49,7 @@ fn read(json: &Path) -> Result<Crate> {
     let format = &docs["format_version"];
     if *format != FORMAT_VERSION {
         let message = format!(
-            "This rustdoc writes JSON of format {format}, and the crate public-api reads format {FORMAT_VERSION}. Run: \
+            "This rustdoc writes JSON of format {format}, and this program reads format {FORMAT_VERSION}. Run: \
              rustup run {RUST} ./x check\nFor a newer compiler, update public-api and rustdoc-types in Cargo.toml."
         );
         return Err(message.into());

@@ -11,10 +11,22 @@ pub(crate) const AUTO_TRAITS: &str = " is auto ";
 /// Returns what the listing `released` promises, and `today` does not.
 pub(crate) fn broken(released: &str, today: &str) -> Vec<String> {
     let kept: HashSet<String> = promises(today)
+        .map(|line| with_std_alone(&line))
         .flat_map(|line| [line.replacen("pub const fn ", "pub fn ", 1), line])
         .flat_map(|line| [format!("{line}{NEEDS_FEATURE}"), line])
         .collect();
-    promises(released).filter(|line| !kept.contains(line)).collect()
+    promises(released).filter(|line| !kept.contains(&with_std_alone(line))).collect()
+}
+
+/// Writes `std` for `core` and `alloc`. A release of Rust may move an item between them, and its old path still works.
+fn with_std_alone(line: &str) -> String {
+    let words = line.split_inclusive(|char: char| !(char.is_alphanumeric() || "_:".contains(char)));
+    words
+        .map(|word| match word.split_once("::") {
+            Some(("core" | "alloc", item)) => format!("std::{item}"),
+            _ => word.to_owned(),
+        })
+        .collect()
 }
 
 /// A line with auto traits is one promise for each of them.
@@ -40,5 +52,12 @@ mod tests {
             assert!(broken(less, more).is_empty(), "{less}");
             assert_eq!(broken(more, less), [missing]);
         }
+    }
+
+    #[test]
+    fn an_item_may_move_within_the_standard_library_but_not_out_of_it() {
+        let released = "pub fn a(impl std::BufRead) -> std::Result<()>";
+        assert!(broken(released, "pub fn a(impl alloc::BufRead) -> core::Result<()>").is_empty());
+        assert_eq!(broken(released, "pub fn a(impl std::BufRead) -> lock_core::Result<()>"), [released]);
     }
 }

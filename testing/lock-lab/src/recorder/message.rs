@@ -37,7 +37,7 @@ fn describe(store: Store, driver: Option<&Driver>, key: &str, message: &Message)
     match message {
         Message::Request(words) if is_about(words) => Some((EventKind::Request, join(key, words))),
         Message::Reply { request, reply } if is_about(request) => {
-            let name = request.first().map(|name| String::from_utf8_lossy(name).into_owned()).unwrap_or_default();
+            let name = request.first().map_or_default(|name| String::from_utf8_lossy(name).into_owned());
             Some((EventKind::Reply, format!("{} ({name})", reply::describe(store, key, &name, reply))))
         }
         Message::Push(words) if is_about(words) => Some((EventKind::Push, join(key, words))),

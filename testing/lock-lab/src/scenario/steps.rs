@@ -63,7 +63,7 @@ pub(super) fn harmful_ttl(case: &Case<'_>) -> Duration {
 /// Another lock of the same case, and the requests that name it. With two locks, two sequences of steps can run at the
 /// same time.
 pub(super) fn other_lock(case: &Case<'_>, suffix: &str) -> (String, Request) {
-    (format!("{}-{suffix}", case.key), Request::any().with_part(format!("{}-{suffix}", &case.key)))
+    (format!("{}-{suffix}", case.key), Request::any().with_part(format!("{}-{suffix}", case.key)))
 }
 
 /// Waits until each of these faults has met its request.

@@ -1,6 +1,5 @@
 //! A distant waiter and busy clients. The tests of `lock-core` check in virtual time how long it waits.
 
-use std::convert::Infallible;
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
@@ -51,7 +50,7 @@ pub(crate) fn test(servers: &Servers) -> Result<(), Failure> {
 }
 
 /// A client that only tries never steps back.
-async fn keep_trying(lock: &Lock) -> Result<Infallible> {
+async fn keep_trying(lock: &Lock) -> Result<!> {
     loop {
         let guard = lock.try_acquire().await?;
         sleep(TURN).await;
@@ -61,7 +60,7 @@ async fn keep_trying(lock: &Lock) -> Result<Infallible> {
     }
 }
 
-async fn keep_waiting(lock: &Lock) -> Result<Infallible> {
+async fn keep_waiting(lock: &Lock) -> Result<!> {
     loop {
         lock.run(async |_| sleep(TURN).await).await?;
     }

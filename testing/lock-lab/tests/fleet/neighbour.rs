@@ -1,7 +1,6 @@
 //! Another application in another database of Redis. All databases share their channels, so its messages and its
 //! waiters look like those of our lock of the same name.
 
-use std::convert::Infallible;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -71,7 +70,7 @@ pub(crate) fn test(servers: &Servers) -> Result<(), Failure> {
 }
 
 /// A client that only tries never steps back, so its messages leave no gap.
-async fn take_turns(lock: &Lock, turns: &mut u64) -> Result<Infallible> {
+async fn take_turns(lock: &Lock, turns: &mut u64) -> Result<!> {
     loop {
         let guard = lock.try_acquire().await?;
         sleep(Duration::from_millis(10)).await;

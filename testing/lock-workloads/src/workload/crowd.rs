@@ -75,7 +75,7 @@ async fn distant_wait(run: &Run<'_>, strategy: &Strategy, near: u32) -> Result<D
     let waits = competition.play(&clients, near + 1, &key, length).await?;
     // A waiter must leave its queue while its proxy exists.
     try_join_all(clients.iter().map(Locks::shutdown)).await?;
-    Ok(waits.last().map(Waits::longest).unwrap_or_default())
+    Ok(waits.last().map_or_default(Waits::longest))
 }
 
 async fn alone(run: &Run<'_>, kind: FloorKind, hold: Duration) -> Result<Figures, Failure> {

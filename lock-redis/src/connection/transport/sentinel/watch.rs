@@ -90,8 +90,7 @@ impl Watch<'_> {
                 Ok::<_, SendError>(())
             });
         }
-        let opener =
-            SocketOpener::new(sentinel, options, &options.secrets.as_ref().map(Secrets::current).unwrap_or_default())?;
+        let opener = SocketOpener::new(sentinel, options, &options.secrets.as_ref().map_or_default(Secrets::current))?;
         let mut connection = opener.connect_within(limit, config, &mut tasks).await?;
         if has_pushes && let Err(error) = connection.subscribe("+switch-master").await {
             let Some(code) = error.code() else { return Err(error) };

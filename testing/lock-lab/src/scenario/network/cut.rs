@@ -51,7 +51,7 @@ async fn in_flight(case: &Case<'_>) -> Result<(), Failure> {
     let releases: Vec<_> = a.proxies().iter().map(|proxy| proxy.when(ends_the_release(case)).hold_reply()).collect();
     let releasing = held.releasing()?;
     all_seen(&releases).await;
-    let takes_other = || takes_the_lock(case).with_part(format!("{}{OTHER}", &case.key));
+    let takes_other = || takes_the_lock(case).with_part(format!("{}{OTHER}", case.key));
     // On the connection of the release, this reply follows the delayed one. On another connection it would arrive at
     // once.
     let acquires: Vec<_> = a.proxies().iter().map(|proxy| proxy.when(takes_other()).hold_reply()).collect();

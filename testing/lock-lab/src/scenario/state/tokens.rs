@@ -182,6 +182,6 @@ impl Stores {
 
 /// A new etcd, restored from a snapshot of the lab's etcd.
 fn restored(case: &Case<'_>) -> Result<EtcdCluster, Failure> {
-    let file = |kind| case.lab.folder().join(format!("{}.{kind}", &case.key));
+    let file = |kind| case.lab.folder().join(format!("{}.{kind}", case.key));
     Ok(EtcdSnapshot::save(case.lab.etcd()?.member(0), &file("snapshot"))?.restore(&file("etcd"))?)
 }
