@@ -5,7 +5,7 @@ set -euo pipefail
 if [[ $OSTYPE != linux* ]]; then
     cat >&2 <<'END'
 x: ./x needs Linux; on macOS and Windows, use plain `cargo test`, or a Linux container (this line is untested):
-docker run --rm -it --init -v "${PWD}:/hasp" -w /hasp -e CARGO_TARGET_DIR=/build rust:1.95-bookworm ./x compare --stores redis --quick --out target/hasp
+docker run --rm -it --init -v "${PWD}:/hasp" -w /hasp -e CARGO_TARGET_DIR=/build rust:1.100-bookworm ./x compare --stores redis --quick --out target/hasp
 END
     exit 1
 fi
@@ -53,7 +53,7 @@ main() {
         setup) stores=$(chosen_stores "$@"); setup_stores "$stores" ;;
         test) run_tests "$@" ;;
         simulate) setup; simulate "${1:-100000}" ;;
-        interop) setup_stores "$(stores_in_lab "${STORES[*]}")" languages node; interop "$@" ;;
+        interop) setup_stores "$(stores_in_lab "${STORES[*]}")"; interop "$@" ;;
         compat)
             stores=$(chosen_stores "$@")
             refuse_outside_lab compat "$@"

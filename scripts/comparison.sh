@@ -79,15 +79,12 @@ prepare_stores() {
     if is_among --peers "$@"; then prepare_peers "$chosen" "$@"; fi
 }
 
-# Fetches the peers of the stores in the list $1, for the command line that follows. If Node cannot be installed, its
-# library gets an option in `missing`.
+# Fetches the peers of the stores in the list $1, for the command line that follows. If Node is missing or too old,
+# its library gets an option in `missing`.
 prepare_peers() {
     local problem=""
-    setup languages
-    if [[ $1 == *redis* ]]; then
-        try_setup node
-        problem=$(problem_with node)
-    fi
+    require_languages
+    if [[ $1 == *redis* ]]; then problem=$(problem_with_node); fi
     if [ -n "$problem" ]; then
         # The table of the manual must keep all its rows.
         [ -z "$(values_of --docs "${@:2}")" ] || fail "$problem"

@@ -1,10 +1,38 @@
 # shellcheck shell=bash
 # `./x interop`: downloads the foreign clients, and runs the trials.
 
-# Since this version, Go downloads a newer release by itself if a module requires one.
-readonly OLDEST_GO=1.21
+# Fails unless this machine has the languages of the foreign clients, apart from JavaScript. Debian's packages of them
+# are too old, so nothing is installed.
+require_languages() {
+    local problems
+    problems=$(
+        problem_with_version "a JDK" 25 javac --version
+        problem_with_version Maven 3.10 mvn --version
+        problem_with_version Go 1.27 go version
+        problem_with_version Python "$(<.python-version)" python3 --version
+    )
+    [ -z "$problems" ] || fail "${problems//$'\n'/; }"
+}
+
+problem_with_node() { problem_with_version Node.js 26 node --version; }
+
+# Prints what is wrong, unless the command that begins at $3 reports version $2 or newer of the program named $1.
+problem_with_version() {
+    local version='( |v|go)([0-9][0-9.]*)'
+    if ! has "$3"; then
+        echo "$3 is not on PATH (install $1, version $2 or newer)"
+    elif ! [[ $("${@:3}") =~ $version ]]; then
+        echo "'${*:3}' prints no version (install $1, version $2 or newer)"
+    elif ! at_least "$2" "${BASH_REMATCH[2]}"; then
+        echo "$(command -v "$3") is version ${BASH_REMATCH[2]} (install $1, version $2 or newer)"
+    fi
+}
 
 interop() {
+    local problem
+    require_languages
+    problem=$(problem_with_node)
+    [ -z "$problem" ] || fail "$problem"
     fetch_libraries "${STORES[*]}"
     step "lints and types of Python" check_python
     step "lints and types of JavaScript" check_javascript
@@ -43,13 +71,7 @@ libraries_of() {
 # Downloads the foreign clients of the stores in the list $1, except for the client $2. Exports their directory as
 # HASP_INTEROP.
 fetch_libraries() {
-    local found store client missing=()
-    found=$(go version)
-    found=${found#go version go} found=${found%% *}
-    at_least "$OLDEST_GO" "$found" ||
-        fail "$(command -v go) is version $found, and this command needs $OLDEST_GO or newer;" \
-            "put a newer one on PATH (https://go.dev/dl)"
-
+    local store client missing=()
     for store in $1; do
         for client in $(libraries_of "$store"); do
             [ "$client" = "${2:-}" ] || is_fetched "$client" || missing+=("$client")
@@ -95,7 +117,7 @@ fetch() {
         flock "$cache/maven.lock" mvn --batch-mode --quiet --file "$from/pom.xml" -Dmaven.repo.local="$cache/maven" \
             "org.apache.maven.plugins:maven-dependency-plugin:$MAVEN_DEPENDENCY:copy-dependencies" \
             -DincludeScope=runtime -DoutputDirectory="$into/lib" &&
-            javac -Xlint:all -Werror -cp "$into/lib/*" -d "$into/classes" "$from/Driver.java" || return 1
+            javac --release 25 -Xlint:all -Werror -cp "$into/lib/*" -d "$into/classes" "$from/Driver.java" || return 1
     elif [ -e "$from/go.mod" ]; then
         GOMODCACHE=$cache/go go build -C "$from" -modcacherw -buildvcs=false -o "$into/driver" . || return 1
     elif [ -e "$from/package.json" ]; then
@@ -114,4 +136,4 @@ install_with_npm() (
     cd "$1" && npm ci --ignore-scripts --no-audit --no-fund --no-update-notifier "${@:2}"
 )
 
-readonly MAVEN_DEPENDENCY=3.8.1
+readonly MAVEN_DEPENDENCY=3.11.0

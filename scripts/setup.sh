@@ -59,16 +59,6 @@ find_missing() {
                 is_named HASP_PGBOUNCER || has pgbouncer || [ -x /usr/sbin/pgbouncer ] || lacks PgBouncer pgbouncer
                 ;;
             browser) is_named HASP_CHROMIUM || has_browser || lacks Chromium chromium ;;
-            languages)
-                has javac || lacks "a JDK" default-jdk-headless
-                has mvn || lacks Maven maven
-                has go || lacks Go golang-go
-                python3 -c 'import venv, ensurepip' 2>/dev/null || lacks "Python with venv" python3 python3-venv
-                ;;
-            node)
-                has node || lacks Node.js nodejs
-                has npm || lacks npm npm
-                ;;
             *) has "$need" || lacks "$need" "$need" ;;
         esac
     done

@@ -18,7 +18,7 @@ jobs:
     # Debian 12 has the versions of the servers that docs/compatibility.md names. The tests kill processes, so the
     # container needs an init that collects orphans.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --init --shm-size=1g
     timeout-minutes: 360
     steps:
@@ -27,11 +27,16 @@ jobs:
           # `./x compat` builds the releases from the history.
           fetch-depth: 0
           persist-credentials: false
-      # Debian's Go is too old for `./x interop`.
-      - uses: actions/setup-go@v5
+      # Debian's packages of these languages are too old for `./x interop`.
+      - uses: jdx/mise-action@v3
         with:
-          go-version: stable
           cache: false
+          tool_versions: |
+            go 1.27
+            java temurin-25
+            maven 3.10
+            node 26
+            python 3.15
       # It installs the API server for `./x test --stores kubernetes`.
       - uses: mamba-org/setup-micromamba@v2
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
@@ -48,7 +53,7 @@ jobs:
     if: github.event_name == 'push' && github.ref_type == 'tag'
     runs-on: ubuntu-24.04
     # Programs that are built with a newer glibc may not start on Debian 12.
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4

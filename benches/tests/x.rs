@@ -176,21 +176,43 @@ fn only_the_commands_that_use_mysql_need_its_server() {
 }
 
 #[test]
+fn the_peers_name_each_language_that_is_missing_or_too_old() {
+    let machine = Machine::with(&["redis-server"]);
+    machine.script("javac", "echo javac 17.0.15");
+    machine.script("go", "echo go version go1.9.7 linux/amd64");
+    machine.script("python3", "exit 1");
+    let run = machine.x("faults --peers --stores redis");
+    assert_eq!((run.code, run.packages()), (1, ""), "{}", run.stderr);
+    for problem in [
+        "javac is version 17.0.15 (install a JDK, version 25 or newer)",
+        "mvn is not on PATH",
+        "go is version 1.9.7",
+        "'python3 --version' prints no version",
+    ] {
+        assert!(run.stderr.contains(problem), "{problem}: {}", run.stderr);
+    }
+}
+
+#[test]
 fn only_the_peer_in_javascript_needs_node() {
     let machine = Machine::with(&["redis-server", "realpath"]);
-    for program in ["javac", "mvn", "python3", "initdb", "postgres", "pgbouncer"] {
+    for program in ["initdb", "postgres", "pgbouncer"] {
         machine.script(program, "exit 0");
     }
+    machine.script("javac", "echo javac 99");
+    machine.script("mvn", "echo Apache Maven 3.99.0");
     machine.script("go", "echo go version go1.99 linux");
+    machine.script("python3", "echo Python 3.99.0");
+    machine.script("node", "echo v18.20.4");
     for library in ["redisson", "redis-py", "redsync"] {
         let fetched = machine.file("target/interop").join(library);
         fs::create_dir_all(&fetched).unwrap();
         fs::write(fetched.join("done"), "").unwrap();
     }
     // The unknown fault ends the run as soon as lock-bench has started.
-    for (store, packages) in [("redis", "nodejs npm"), ("postgres", "")] {
+    for store in ["redis", "postgres"] {
         let run = machine.x(&format!("faults S99 --peers --stores {store}"));
-        assert_eq!((run.code, run.packages()), (64, packages), "{}", run.stderr);
+        assert_eq!((run.code, run.packages()), (64, ""), "{}", run.stderr);
         assert!(run.stderr.contains("S99"), "{}", run.stderr);
         assert_eq!(run.stderr.contains("Continuing without node-redlock"), store == "redis", "{}", run.stderr);
     }

@@ -268,19 +268,23 @@ fn shares_an_owner(fixture: &Fixture, client: &ForeignClient) {
     let owner = theirs.ask("owner", "");
     assert_eq!(ours.ask("owner", &owner), "ok");
 
-    for theirs_first_in in [true, false] {
-        for theirs_first_out in [true, false] {
+    // Our owner is thread 1 of that client. Java's main thread has another id.
+    let mut ask = |side, command, name: &str| match side {
+        Side::Theirs if command == "try" => theirs.ask("try-as", &format!("{name} 1")),
+        Side::Theirs => theirs.ask("release-as", &format!("{name} 1")),
+        Side::Ours => ours.ask(command, name),
+    };
+    for first_in in [Side::Theirs, Side::Ours] {
+        for first_out in [Side::Theirs, Side::Ours] {
             let name = fixture.name();
-            let (first, second) = if theirs_first_in { (&mut theirs, &mut ours) } else { (&mut ours, &mut theirs) };
-            assert_eq!(first.ask("try", &name), "ok");
-            assert_eq!(second.ask("try", &name), "ok");
-            assert_eq!(theirs.ask("count", &name), "2");
-            let (first, second) = if theirs_first_out { (&mut theirs, &mut ours) } else { (&mut ours, &mut theirs) };
-            assert_eq!(first.ask("release", &name), "ok");
-            assert_eq!(fixture.redis().holds(&name).unwrap(), [1]);
-            assert_eq!(second.ask("release", &name), "ok");
-            assert_eq!(theirs.ask("count", &name), "0");
-            assert_eq!(fixture.redis().holds(&name).unwrap(), [0; 0]);
+            let holds = || fixture.redis().holds(&name).unwrap();
+            assert_eq!(ask(first_in, "try", &name), "ok");
+            assert_eq!(ask(first_in.other(), "try", &name), "ok");
+            assert_eq!(holds(), [2]);
+            assert_eq!(ask(first_out, "release", &name), "ok");
+            assert_eq!(holds(), [1]);
+            assert_eq!(ask(first_out.other(), "release", &name), "ok");
+            assert_eq!(holds(), [0; 0]);
         }
     }
 }

@@ -2,7 +2,7 @@
 //
 // Save it as driver.mjs, and run:
 //
-//     npm install --prefix . redlock@5.0.0-beta.2 ioredis@5
+//     npm install --prefix . redlock@5.0.0-beta.2 ioredis@6
 //     lock-bench faults --stores redis --driver mine='node driver.mjs'
 //
 // To check your own lock, replace the part between "Your lock begins" and "Your lock ends".

@@ -2,7 +2,7 @@
 //
 // Save it as Driver.java, and run:
 //
-//     mvn --quiet dependency:copy -Dartifact=org.redisson:redisson-all:4.7.0 -DoutputDirectory=lib
+//     mvn --quiet dependency:copy -Dartifact=org.redisson:redisson-all:4.9.0 -DoutputDirectory=lib
 //     javac -proc:none -cp "lib/*" Driver.java
 //     lock-bench faults --stores redis --driver mine='java -XX:TieredStopAtLevel=1 -cp ".:lib/*" Driver'
 //
@@ -69,17 +69,17 @@ public class Driver {
         return redisson.getLock(name).isHeldByCurrentThread();
     }
 
-    // Only Hasp's own tests send `owner` and `count`, so your lock needs only the last answer.
-    private String answerOther(String[] words) {
-        switch (words[0]) {
-            case "owner":
-                // All calls run on the main thread, whose id is 1, so the owner of all holds is `<this id>:1`.
-                return redisson.getId();
-            case "count":
-                return Integer.toString(redisson.getLock(words[1]).getHoldCount());
-            default:
-                return "error unknown command";
-        }
+    // Only Hasp's own tests send these commands, so your lock needs only the last answer.
+    private String answerOther(String[] words) throws Exception {
+        return switch (words[0]) {
+            case "owner" -> redisson.getId();
+            case "try-as" -> redisson.getLock(words[1]).tryLockAsync(Long.parseLong(words[2])).get() ? "ok" : "busy";
+            case "release-as" -> {
+                redisson.getLock(words[1]).unlockAsync(Long.parseLong(words[2])).get();
+                yield "ok";
+            }
+            default -> "error unknown command";
+        };
     }
     // Your lock ends.
 
@@ -107,21 +107,17 @@ public class Driver {
     }
 
     private String answer(String[] words) throws Exception {
-        switch (words[0]) {
-            case "try":
-                return tryAcquire(words[1]) ? "ok" : "busy";
-            case "acquire":
+        return switch (words[0]) {
+            case "try" -> tryAcquire(words[1]) ? "ok" : "busy";
+            case "acquire" -> {
                 acquire(words[1]);
-                return "ok";
-            case "release":
-                return release(words[1]) ? "ok" : "lost";
-            case "held":
-                return isHeld(words[1]) ? "ok" : "lost";
-            case "time":
-                return time(words[1], Integer.parseInt(words[2]));
-            default:
-                return answerOther(words);
-        }
+                yield "ok";
+            }
+            case "release" -> release(words[1]) ? "ok" : "lost";
+            case "held" -> isHeld(words[1]) ? "ok" : "lost";
+            case "time" -> time(words[1], Integer.parseInt(words[2]));
+            default -> answerOther(words);
+        };
     }
 
     private String time(String name, int count) throws Exception {
