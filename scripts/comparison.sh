@@ -83,7 +83,7 @@ prepare_stores() {
 # its library gets an option in `missing`.
 prepare_peers() {
     local problem=""
-    require_languages
+    require_languages "$1"
     if [[ $1 == *redis* ]]; then problem=$(problem_with_node); fi
     if [ -n "$problem" ]; then
         # The table of the manual must keep all its rows.

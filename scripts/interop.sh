@@ -1,20 +1,30 @@
 # shellcheck shell=bash
 # `./x interop`: downloads the foreign clients, and runs the trials.
 
-# Fails unless this machine has the languages of the foreign clients, apart from JavaScript. Debian's packages of them
-# are too old, so nothing is installed.
+# Fails unless this machine has the languages of the foreign clients of the stores in the list $1, apart from
+# JavaScript. Debian's packages of them are too old, so nothing is installed.
 require_languages() {
     local problems
     problems=$(
-        problem_with_version "a JDK" 25 javac --version
-        problem_with_version Maven 3.10 mvn --version
-        problem_with_version Go 1.27 go version
-        problem_with_version Python "$(<.python-version)" python3 --version
+        if [[ $1 =~ redis|zookeeper ]]; then
+            problem_with_version "a JDK" 25 javac --version
+            problem_with_version Maven 3.10 mvn --version
+        fi
+        if [[ $1 =~ redis|etcd ]]; then problem_with_version Go 1.27 go version; fi
+        if [[ $1 =~ redis|etcd|zookeeper ]]; then problem_with_python; fi
     )
     [ -z "$problems" ] || fail "${problems//$'\n'/; }"
 }
 
-problem_with_node() { problem_with_version Node.js 26 node --version; }
+problem_with_python() {
+    problem_with_version Python "$(<.python-version)" python3 --version
+    if has python3 && ! python3 -c 'import venv, ensurepip' &>/dev/null; then echo "python3 lacks venv"; fi
+}
+
+problem_with_node() {
+    problem_with_version Node.js 26 node --version
+    if has node && ! has npm; then echo "npm is not on PATH"; fi
+}
 
 # Prints what is wrong, unless the command that begins at $3 reports version $2 or newer of the program named $1.
 problem_with_version() {
@@ -30,7 +40,7 @@ problem_with_version() {
 
 interop() {
     local problem
-    require_languages
+    require_languages "${STORES[*]}"
     problem=$(problem_with_node)
     [ -z "$problem" ] || fail "$problem"
     fetch_libraries "${STORES[*]}"

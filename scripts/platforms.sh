@@ -3,14 +3,14 @@
 
 readonly PLATFORMS=(aarch64-apple-darwin x86_64-pc-windows-msvc)
 
-# A version of Rust for which conda-forge has both targets.
-readonly CONDA_RUST=1.96
-
 platforms() {
     local platform crate crates=(-p lock-examples)
     [ $# = 0 ] || misuse "./x platforms takes no arguments"
     setup protoc
-    has_targets rustc || use_conda_rust
+    for platform in "${PLATFORMS[@]}"; do
+        [ -d "$(rustc --print target-libdir --target "$platform")" ] ||
+            fail "the compiler lacks the target $platform; run: rustup target add ${PLATFORMS[*]}"
+    done
     # A dependency of kube has assembly code, whose build cannot be left out.
     for crate in $(published_libraries | grep -vx -e lock-any -e lock-kubernetes); do crates+=(-p "$crate"); done
     for platform in "${PLATFORMS[@]}"; do
@@ -19,28 +19,6 @@ platforms() {
         step "  lock-any" type_check "$platform" -p lock-any --features etcd,local,mysql,postgres,redis,zookeeper,tls
         step "  plain cargo test" type_check "$platform" --tests --examples
     done
-}
-
-# Whether the compiler $1 has the standard library of each platform.
-has_targets() {
-    local platform
-    has "$1" || return 1
-    for platform in "${PLATFORMS[@]}"; do
-        [ -d "$("$1" --print target-libdir --target "$platform")" ] || return 1
-    done
-}
-
-use_conda_rust() {
-    local directory platform wanted=("rust=$CONDA_RUST")
-    directory=$(realpath --canonicalize-missing "$TARGET/platforms/rust")
-    if ! has_targets "$directory/bin/rustc"; then
-        has micromamba || fail "the compiler lacks a target; install micromamba, or run: rustup target add" \
-            "${PLATFORMS[*]}"
-        for platform in "${PLATFORMS[@]}"; do wanted+=("rust-std-$platform=$CONDA_RUST"); done
-        step "install Rust $CONDA_RUST" \
-            micromamba create --yes --prefix "$directory" --override-channels --channel conda-forge "${wanted[@]}"
-    fi
-    PATH=$directory/bin:$PATH
 }
 
 # Runs `cargo check` for the platform $1, and fails on a warning.

@@ -96,7 +96,7 @@ const LIMITS: &[Limit] = &[
     limit(Contended, Some(8), "redis-reentrant", Figure("distant_wait_ms"), AtMost(2_500.0)),
     limit(Contended, Some(8), "redlock", Figure("distant_wait_ms"), AtMost(2_500.0)),
     limit(Contended, Some(8), "postgres-lease", Figure("distant_wait_ms"), AtMost(2_500.0)),
-    // A pause between the attempts of a waiter would leave the lock to a few of these clients.
+    // This figure is noisy, so the limit only catches a lock that stays with a few of these clients.
     limit(Contended, Some(8), "redis-token", Figure("fairness"), AtLeast(0.3)),
     // A release of the token lock wakes every waiter, and each tries once. The fair lock wakes only the next one.
     limit(Contended, Some(64), "redis-token", Figure("reads_per_op"), AtMost(68.0)).with_goal(8.0),

@@ -188,33 +188,43 @@ fn the_peers_name_each_language_that_is_missing_or_too_old() {
         "mvn is not on PATH",
         "go is version 1.9.7",
         "'python3 --version' prints no version",
+        "python3 lacks venv",
     ] {
         assert!(run.stderr.contains(problem), "{problem}: {}", run.stderr);
     }
 }
 
 #[test]
-fn only_the_peer_in_javascript_needs_node() {
+fn a_store_without_peers_needs_no_language() {
     let machine = Machine::with(&["redis-server", "realpath"]);
     for program in ["initdb", "postgres", "pgbouncer"] {
         machine.script(program, "exit 0");
     }
+    // The unknown fault ends the run as soon as lock-bench has started.
+    let run = machine.x("faults S99 --peers --stores postgres");
+    assert!(run.code == 64 && run.stderr.contains("S99"), "{}", run.stderr);
+    assert!(!run.stderr.contains("node-redlock"), "{}", run.stderr);
+}
+
+#[test]
+fn only_the_peer_in_javascript_needs_node() {
+    let machine = Machine::with(&["redis-server", "realpath"]);
     machine.script("javac", "echo javac 99");
     machine.script("mvn", "echo Apache Maven 3.99.0");
     machine.script("go", "echo go version go1.99 linux");
     machine.script("python3", "echo Python 3.99.0");
-    machine.script("node", "echo v18.20.4");
     for library in ["redisson", "redis-py", "redsync"] {
         let fetched = machine.file("target/interop").join(library);
         fs::create_dir_all(&fetched).unwrap();
         fs::write(fetched.join("done"), "").unwrap();
     }
-    // The unknown fault ends the run as soon as lock-bench has started.
-    for store in ["redis", "postgres"] {
-        let run = machine.x(&format!("faults S99 --peers --stores {store}"));
+    for (version, problem) in [("v18.20.4", "node is version 18.20.4"), ("v99.0.0", "npm is not on PATH")] {
+        machine.script("node", &format!("echo {version}"));
+        let run = machine.x("faults S99 --peers --stores redis");
         assert_eq!((run.code, run.packages()), (64, ""), "{}", run.stderr);
-        assert!(run.stderr.contains("S99"), "{}", run.stderr);
-        assert_eq!(run.stderr.contains("Continuing without node-redlock"), store == "redis", "{}", run.stderr);
+        for text in ["Continuing without node-redlock", problem, "S99"] {
+            assert!(run.stderr.contains(text), "{text}: {}", run.stderr);
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 // A driver for lock-bench around node-redlock's `using`, which renews the lock while a routine runs.
 //
-// Save it as driver.mjs, and run:
+// Save it as driver.mjs, and run with Node 26:
 //
 //     npm install --prefix . redlock@5.0.0-beta.2 ioredis@6
 //     lock-bench faults --stores redis --driver mine='node driver.mjs'

@@ -1,6 +1,6 @@
 // A driver for lock-bench around Redisson's RLock, which its watchdog renews.
 //
-// Save it as Driver.java, and run:
+// Save it as Driver.java, and run with Java 25:
 //
 //     mvn --quiet dependency:copy -Dartifact=org.redisson:redisson-all:4.9.0 -DoutputDirectory=lib
 //     javac -proc:none -cp "lib/*" Driver.java
