@@ -11,19 +11,26 @@ require_languages() {
             problem_with_version Maven 3.10 mvn --version
         fi
         if [[ $1 =~ redis|etcd ]]; then problem_with_version Go 1.27 go version; fi
-        if [[ $1 =~ redis|etcd|zookeeper ]]; then problem_with_python; fi
+        if [[ $1 =~ redis|etcd|zookeeper ]]; then
+            problem_with_version Python "$(<.python-version)" python3 --version
+        fi
+        if [[ $1 =~ redis|zookeeper ]]; then problem_with_venv; fi
     )
     [ -z "$problems" ] || fail "${problems//$'\n'/; }"
 }
 
-problem_with_python() {
-    problem_with_version Python "$(<.python-version)" python3 --version
-    if has python3 && ! python3 -c 'import venv, ensurepip' &>/dev/null; then echo "python3 lacks venv"; fi
+problem_with_venv() {
+    if has python3 && ! python3 -c 'import venv, ensurepip' &>/dev/null; then
+        echo "python3 lacks venv or ensurepip (install its venv package)"
+    fi
 }
 
 problem_with_node() {
-    problem_with_version Node.js 26 node --version
-    if has node && ! has npm; then echo "npm is not on PATH"; fi
+    if has node && ! has npm; then
+        echo "npm is not on PATH (install Node.js with npm)"
+    else
+        problem_with_version Node.js 26 node --version
+    fi
 }
 
 # Prints what is wrong, unless the command that begins at $3 reports version $2 or newer of the program named $1.

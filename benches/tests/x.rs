@@ -176,22 +176,29 @@ fn only_the_commands_that_use_mysql_need_its_server() {
 }
 
 #[test]
-fn the_peers_name_each_language_that_is_missing_or_too_old() {
+fn the_peers_name_each_of_their_languages_that_is_missing_or_too_old() {
     let machine = Machine::with(&["redis-server"]);
+    let problems = [
+        ("redis zookeeper", "javac is version 17.0.15 (install a JDK, version 25 or newer)"),
+        ("redis zookeeper", "mvn is not on PATH"),
+        ("redis etcd", "go is version 1.9.7"),
+        ("redis etcd zookeeper", "'python3 --version' prints no version"),
+        ("redis zookeeper", "python3 lacks venv"),
+    ];
     machine.script("javac", "echo javac 17.0.15");
     machine.script("go", "echo go version go1.9.7 linux/amd64");
     machine.script("python3", "exit 1");
+    for store in ["redis", "etcd", "zookeeper"] {
+        let script = "source scripts/common.sh; source scripts/interop.sh; require_languages \"$0\"";
+        let mut bash = Command::new(machine.file("bash"));
+        let run = Ended::of(bash.args(["-euc", script, store]).current_dir(ROOT).env("PATH", machine.folder.path()));
+        for (stores, problem) in problems {
+            assert_eq!(run.stderr.contains(problem), stores.contains(store), "{store}, {problem}: {}", run.stderr);
+        }
+    }
     let run = machine.x("faults --peers --stores redis");
     assert_eq!((run.code, run.packages()), (1, ""), "{}", run.stderr);
-    for problem in [
-        "javac is version 17.0.15 (install a JDK, version 25 or newer)",
-        "mvn is not on PATH",
-        "go is version 1.9.7",
-        "'python3 --version' prints no version",
-        "python3 lacks venv",
-    ] {
-        assert!(run.stderr.contains(problem), "{problem}: {}", run.stderr);
-    }
+    assert!(problems.iter().all(|(_, problem)| run.stderr.contains(problem)), "{}", run.stderr);
 }
 
 #[test]
@@ -202,8 +209,8 @@ fn a_store_without_peers_needs_no_language() {
     }
     // The unknown fault ends the run as soon as lock-bench has started.
     let run = machine.x("faults S99 --peers --stores postgres");
-    assert!(run.code == 64 && run.stderr.contains("S99"), "{}", run.stderr);
-    assert!(!run.stderr.contains("node-redlock"), "{}", run.stderr);
+    assert_eq!((run.code, run.packages()), (64, ""), "{}", run.stderr);
+    assert!(run.stderr.contains("S99") && !run.stderr.contains("node-redlock"), "{}", run.stderr);
 }
 
 #[test]
@@ -218,14 +225,18 @@ fn only_the_peer_in_javascript_needs_node() {
         fs::create_dir_all(&fetched).unwrap();
         fs::write(fetched.join("done"), "").unwrap();
     }
-    for (version, problem) in [("v18.20.4", "node is version 18.20.4"), ("v99.0.0", "npm is not on PATH")] {
-        machine.script("node", &format!("echo {version}"));
+    let goes_on = |problem| {
         let run = machine.x("faults S99 --peers --stores redis");
         assert_eq!((run.code, run.packages()), (64, ""), "{}", run.stderr);
         for text in ["Continuing without node-redlock", problem, "S99"] {
             assert!(run.stderr.contains(text), "{text}: {}", run.stderr);
         }
-    }
+    };
+    goes_on("node is not on PATH");
+    machine.script("node", "echo v18.20.4");
+    goes_on("npm is not on PATH");
+    machine.script("npm", "exit 0");
+    goes_on("node is version 18.20.4");
 }
 
 #[test]
