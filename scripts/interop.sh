@@ -27,7 +27,7 @@ problem_with_venv() {
 
 problem_with_node() {
     if has node && ! has npm; then
-        echo "npm is not on PATH (install Node.js with npm)"
+        echo "npm is not on PATH (install Node.js with npm, version 26 or newer)"
     else
         problem_with_version Node.js 26 node --version
     fi

@@ -192,6 +192,7 @@ fn the_peers_name_each_of_their_languages_that_is_missing_or_too_old() {
         let script = "source scripts/common.sh; source scripts/interop.sh; require_languages \"$0\"";
         let mut bash = Command::new(machine.file("bash"));
         let run = Ended::of(bash.args(["-euc", script, store]).current_dir(ROOT).env("PATH", machine.folder.path()));
+        assert_eq!(run.code, 1, "{store}: {}", run.stderr);
         for (stores, problem) in problems {
             assert_eq!(run.stderr.contains(problem), stores.contains(store), "{store}, {problem}: {}", run.stderr);
         }
