@@ -47,9 +47,13 @@ async fn a_former_master_gets_no_request_over_a_connection_or_a_login_that_was_s
         }
         soon(held.seen()).await;
         sentinel.set_server(naming(new.addr().port()).await);
+        // On an open connection, the sentinel would still name the former master.
+        sentinel.cut_connections();
+        let slow = sentinel.when(Request::command("SENTINEL")).every_time().hold_reply();
+        // A login trusts an answer for one request timeout. Once the client asks again, it has read all old answers.
+        soon(slow.seen()).await;
         sleep(LIMIT).await;
         // The former master answers before the sentinel does.
-        let slow = sentinel.when(Request::command("SENTINEL")).every_time().hold_reply();
         held.release();
         try_lock("late").await.unwrap_err();
         slow.release();
