@@ -14,8 +14,8 @@ use redis::RedisResult;
 use redis::auth::{BasicAuth, StreamingCredentialsProvider};
 
 use crate::fixture::{
-    LONG, SHORT_LIMIT, SHORT_TTL, long_limit, millis, renewed, start_cluster, start_sentinel, until_promoted,
-    until_renewed,
+    LONG, SHORT_LIMIT, SHORT_TTL, command_after_failover, long_limit, millis, renewed, start_cluster, start_sentinel,
+    until_promoted, until_renewed,
 };
 
 /// The provider, and a request timeout that is long enough for a busy machine.
@@ -192,7 +192,7 @@ async fn connections_to_the_master_under_sentinel_change_the_user_also_after_a_f
     redis.fail_over().unwrap();
     until_promoted(&redis).await;
     // The sentinels would do this some seconds later.
-    first.command::<()>(&["REPLICAOF", "127.0.0.1", &second.port().to_string()]).unwrap();
+    command_after_failover::<()>(first, &["REPLICAOF", "127.0.0.1", &second.port().to_string()]).await;
     let extending = async {
         while let Err(error) = guard.extend(LONG * 2).await {
             assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");

@@ -11,6 +11,7 @@ use lock_redis::{Connection, ConnectionOptions, Fair, FairOptions, Reentrant, Re
 use lock_testkit::fault::{Proxy, Request};
 use lock_testkit::support::{TEST_LIMIT, eventually};
 use lock_testkit::{RedisCluster, RedisSentinel, RedisServer};
+use redis::FromRedisValue;
 use redis::aio::{ConnectionManager, ConnectionManagerConfig};
 
 /// The timeout for a test in which some requests must time out, and others must succeed on a machine that stalls.
@@ -123,6 +124,20 @@ pub(crate) async fn until_promoted(redis: &RedisSentinel) {
         let master = || sentinel.command::<Vec<String>>(&ask).unwrap().join(":");
         eventually("the replica is the master", async || url.ends_with(&master())).await;
     }
+}
+
+/// Sends a command until it is answered. A sentinel that demotes a former master closes all its connections.
+pub(crate) async fn command_after_failover<T: FromRedisValue>(server: &RedisServer, arguments: &[&str]) -> T {
+    let mut reply = None;
+    eventually("the server keeps a connection open", async || {
+        match server.command(arguments) {
+            Err(error) if error.is_connection_dropped() => {}
+            answer => reply = Some(answer.unwrap()),
+        }
+        reply.is_some()
+    })
+    .await;
+    reply.unwrap()
 }
 
 /// How many connections the server has accepted so far. This call opens one more.

@@ -8,7 +8,7 @@ use lock_redis::{Connection, Token, TokenOptions};
 use lock_testkit::support::{acquire_with_retries, fixed_claim, soon};
 use lock_testkit::{RedisCluster, RedisSentinel};
 
-use crate::fixture::{long_limit, millis, start_sentinel, until_promoted};
+use crate::fixture::{command_after_failover, long_limit, millis, start_sentinel, until_promoted};
 
 async fn token(connection: Connection) -> Arc<dyn Backend> {
     Arc::new(Token::from_connection(connection, TokenOptions::new()).await.unwrap())
@@ -34,7 +34,7 @@ async fn acquire_and_release(backend: &dyn Backend, names: &[&str]) {
 async fn fail_over(redis: &RedisSentinel) {
     redis.fail_over().unwrap();
     until_promoted(redis).await;
-    redis.servers()[0].command::<()>(&["CLIENT", "KILL", "TYPE", "normal"]).unwrap();
+    command_after_failover::<()>(&redis.servers()[0], &["CLIENT", "KILL", "TYPE", "normal"]).await;
 }
 
 fn master(password: &str) -> String {
@@ -139,8 +139,8 @@ mod tls {
         redis::Client::build_with_tls(url, trusted).unwrap()
     }
 
-    fn assert_no_plain_connection(server: &RedisServer) {
-        let clients = server.command::<String>(&["CLIENT", "LIST"]).unwrap();
+    async fn assert_no_plain_connection(server: &RedisServer) {
+        let clients: String = command_after_failover(server, &["CLIENT", "LIST"]).await;
         assert!(!clients.contains(&format!("laddr={} ", server.addr())), "{clients}");
     }
 
@@ -162,7 +162,9 @@ mod tls {
         acquire_and_release(&*backend, &["a"]).await;
         fail_over(&redis).await;
         acquire_and_release(&*backend, &["b"]).await;
-        redis.servers().iter().chain(redis.sentinels()).for_each(assert_no_plain_connection);
+        for server in redis.servers().iter().chain(redis.sentinels()) {
+            assert_no_plain_connection(server).await;
+        }
 
         // The system does not trust the CA, so the client refuses the server, and the sentinels.
         let untrusting_client = redis::Client::open(master.as_str()).unwrap();
@@ -186,7 +188,9 @@ mod tls {
         let from = cluster.master_of(slot).unwrap();
         cluster.move_slot(slot, (from + 1) % 3).unwrap();
         acquire_and_release(&*backend, &["a", "b", "c", "d"]).await;
-        cluster.iter().for_each(assert_no_plain_connection);
+        for node in cluster.iter() {
+            assert_no_plain_connection(node).await;
+        }
 
         let error = Connection::connect_cluster(&cluster.urls()[..1], long_limit()).await.unwrap_err();
         assert_eq!((error.kind(), error.effect()), (ErrorKind::Rejected, Effect::None), "{error}");
