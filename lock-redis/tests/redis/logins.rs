@@ -53,6 +53,8 @@ async fn a_former_master_gets_no_request_over_a_connection_or_a_login_that_was_s
         // A login trusts an answer for one request timeout. Once the client asks again, it has read all old answers.
         soon(slow.seen()).await;
         sleep(LIMIT).await;
+        // The watch of the sentinels never gets its answer, so the requests must find the new master themselves.
+        sentinel.silence_connections();
         // The former master answers before the sentinel does.
         held.release();
         try_lock("late").await.unwrap_err();
