@@ -11,6 +11,7 @@
 //! | the reply to a write | the usual timeout plus the [`WriteAllowance`], or the current timeout if that is longer |
 
 mod dialer;
+mod headers;
 mod login;
 mod logins;
 mod plug_in;

@@ -5,18 +5,19 @@ use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use futures_util::FutureExt;
-use http::header::HOST;
-use http::{HeaderValue, Request, Response, Uri};
+use http::header::{AUTHORIZATION, HOST};
+use http::{HeaderMap, HeaderValue, Request, Response, Uri};
 use k8s_openapi::jiff::Timestamp;
 use kube::Config;
 use kube::client::ConfigExt;
-use kube::client::middleware::{AuthLayer, BaseUriLayer, ExtraHeadersLayer};
+use kube::client::middleware::{AuthLayer, BaseUriLayer};
 use kube::config::AuthInfo;
 use lock_core::Moment;
 use secrecy::ExposeSecret;
 use tower::{BoxError, ServiceBuilder, ServiceExt};
 
 use super::dialer::{Dialer, Identity};
+use super::headers;
 use super::plug_in::{self, Credential};
 use crate::kubeconfig::{read_bytes, read_text};
 use crate::problem::Problem;
@@ -28,8 +29,9 @@ const REFRESH_TIME: Duration = Duration::from_secs(60);
 pub(super) struct Login {
     pub(super) dialer: Dialer,
     base: BaseUriLayer,
+    /// Adds the token of an `auth-provider`, or a user name with a password.
     authorization: Option<AuthLayer>,
-    impersonation: ExtraHeadersLayer,
+    headers: HeaderMap,
     /// How long the login took, rounded down to a second.
     pub(super) took: Duration,
     /// When to start the next login in the background.
@@ -50,10 +52,14 @@ impl Login {
             Some(plug_in) => plug_in::run(plug_in, max_wait).await?,
             None => Credential { token: stored, ..Credential::default() },
         };
-        user.token =
-            credential.token.filter(|token| !token.is_empty()).as_deref().map(clean).transpose()?.map(Into::into);
+        let token = credential.token.filter(|token| !token.is_empty()).as_deref().map(clean);
+        let headers = headers::of_user(user, token.as_deref())?;
+        // Otherwise kube would add the token too.
+        user.token = None;
         if let Some(token) = user.auth_provider.as_mut().and_then(|provider| provider.config.get_mut("id-token")) {
-            *token = clean(token)?;
+            *token = clean(token);
+            // kube panics if the token is not a valid header value.
+            HeaderValue::from_str(token).map_err(|_| Problem::failed_login("its `id-token` is not printable ASCII"))?;
         }
         let identity = match credential.client_certificate_data.zip(credential.client_key_data) {
             Some((chain, key)) if !chain.is_empty() => Some(Identity { chain: chain.into(), key: key.into() }),
@@ -73,7 +79,7 @@ impl Login {
             dialer: Dialer::new(config.clone(), identity)?,
             base: config.base_uri_layer(),
             authorization: config.auth_layer().map_err(|error| Problem::of_configuration(&error))?,
-            impersonation: config.extra_headers_layer().map_err(|error| Problem::of_configuration(&error))?,
+            headers,
             took: Duration::from_secs(Moment::now().saturating_duration_since(began).as_secs()),
             due_at: Moment::now().saturating_add(due_after),
             expires_at: Moment::now().saturating_add(lifetime),
@@ -81,16 +87,17 @@ impl Login {
     }
 
     /// Whether requests carry a token or a password.
-    pub(super) const fn sends_secret(&self) -> bool {
-        self.authorization.is_some()
+    pub(super) fn sends_secret(&self) -> bool {
+        self.authorization.is_some() || self.headers.contains_key(AUTHORIZATION)
     }
 
     /// Adds the server's host and path to a request, and the headers of this login.
     pub(super) async fn complete(&self, request: Request<String>) -> Result<Request<String>, Problem> {
         let layers = ServiceBuilder::new().layer(&self.base).option_layer(self.authorization.as_ref());
         let echo = |request| std::future::ready(Ok::<_, BoxError>(Response::new(request)));
-        let completed = layers.layer(&self.impersonation).service_fn(echo).oneshot(request).boxed();
+        let completed = layers.service_fn(echo).oneshot(request).boxed();
         let mut request: Request<String> = completed.await.map_err(|error| Problem::of_provider(&*error))?.into_body();
+        request.headers_mut().extend(self.headers.clone());
         let url = std::mem::take(request.uri_mut());
         let usual_port = if url.scheme_str() == Some("https") { 443 } else { 80 };
         let port = url.port_u16().filter(|port| *port != usual_port).map(|port| format!(":{port}"));
@@ -113,13 +120,9 @@ fn stored_token(user: &mut AuthInfo) -> Result<Option<String>, Problem> {
     }
 }
 
-/// Removes byte order marks and line breaks from a token. kube panics if the token is not a valid header value.
-fn clean(token: &str) -> Result<String, Problem> {
-    let token: String = token.split(['\u{feff}', '\r', '\n']).map(str::trim).collect();
-    match HeaderValue::from_str(&token) {
-        Ok(_) => Ok(token),
-        Err(_) => Err(Problem::failed_login("its token contains a control character")),
-    }
+/// Removes byte order marks and line breaks from a token.
+fn clean(token: &str) -> String {
+    token.split(['\u{feff}', '\r', '\n']).map(str::trim).collect()
 }
 
 fn stored_identity(user: &AuthInfo) -> Result<Option<Identity>, Problem> {

@@ -95,6 +95,10 @@ async fn each_login_reaches_the_server_or_fails_with_its_cause() {
         (files("old", "key"), "the permission `list` is missing"),
         (json!({ "exec": { "command": "printenv", "args": ["PRINTED"], "env": variables } }), "`list` is missing"),
         (json!({ "token": SHARED.token(), "as": "guest" }), r#"User "guest" cannot list"#),
+        (json!({ "token": SHARED.token(), "as": "jürgen" }), r#"User "jürgen" cannot list"#),
+        (json!({ "token": "hunter2ä" }), "does not accept the login"),
+        (json!({ "token": SHARED.token(), "as": "a\u{1}" }), "`as` contains a control character"),
+        (json!({ "auth-provider": { "name": "oidc", "config": { "id-token": "hunter2ä" } } }), "not printable ASCII"),
         (files("other", "key"), "does not belong to the client certificate"),
         (files("old", "odd"), "rustls cannot sign with the client key"),
         (files("key", "key"), "the client certificate is not in PEM"),
@@ -106,6 +110,19 @@ async fn each_login_reaches_the_server_or_fails_with_its_cause() {
     }
     let error = saved.list(b"\xff\xfea").await.unwrap_err();
     assert!(error.to_string().contains("neither UTF-8 nor UTF-16"), "{error}");
+}
+
+#[tokio::test]
+async fn a_user_may_act_as_an_identity_that_is_not_ascii() {
+    let user = json!({
+        "token": SHARED.token(),
+        "as": "jürgen",
+        "as-uid": "№1",
+        // Only the second group has the permission.
+        "as-groups": ["Domänen-Benutzer", "system:masters"],
+        "as-user-extra": { "example.com/büro": ["Köln", "Zürich"] },
+    });
+    Saved::new().list(text("", &user)).await.unwrap();
 }
 
 #[tokio::test]
