@@ -80,6 +80,8 @@ fn same_cells(command: &str, strategy: &str, store: &str, faults: usize) -> Run 
     let of_driver = |(id, observed): (Value, Value)| match id.as_str().unwrap() {
         "S59" => "holds".into(),
         "S12" if ["etcd", "zookeeper"].contains(&store) => "not_played".into(),
+        // This driver waits for a new session until its long request timeout.
+        "S68" if store == "zookeeper" => "not_played".into(),
         _ => observed,
     };
     let ours: Vec<_> = ours.map(of_driver).collect();

@@ -47,7 +47,11 @@ pub(crate) fn trials() -> Vec<Trial> {
         }
         Ok(())
     });
-    libraries.into_iter().chain([versions, example, event_loops]).collect()
+    let errors = Trial::test("the_template_for_node_reports_an_unreachable_store_in_time", || {
+        assert_eq!(play(library::NODE_REDLOCK.driver()?, &["S68"]), ["holds"]);
+        Ok(())
+    });
+    libraries.into_iter().chain([versions, example, event_loops, errors]).collect()
 }
 
 #[tokio::main]

@@ -56,6 +56,7 @@ impl NotPlayable {
     pub(crate) const ENDS_WITH_SESSION: Self = Self("this store removes the entries of a session by itself");
     pub(crate) const NO_RELEASE: Self = Self("with a lease of 2 s, the release sends nothing and the lock stays held");
     pub(crate) const NO_ROW: Self = Self("no row of any table contains the name of the lock");
+    pub(crate) const NO_ANSWER: Self = Self("the driver was still waiting for its store, and did not answer `try`");
     /// The call has fewer requests than the number of the one to disturb.
     pub(crate) const NO_REQUEST: Self = Self("the call sent no request that the fault could disturb");
 }

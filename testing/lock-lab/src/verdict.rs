@@ -231,6 +231,10 @@ fn not_played(reason: NotPlayable) -> Explanation {
              lease."
         }
         NotPlayable::NO_ROW => "Check in your code that a renewal which changes no row ends the work.",
+        NotPlayable::NO_ANSWER => {
+            "Answer `try` within 10 s while the store is down, for example with `maxRetriesPerRequest: 2` in ioredis. \
+             Or check in your code that an error never counts as a grant."
+        }
         _ => "Answer each command only after the store has answered, and renew the lock until its release.",
     };
     Explanation::new(format!("Not run, because {reason}."), remedy)

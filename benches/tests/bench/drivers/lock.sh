@@ -39,6 +39,10 @@ take() {
         speaks-json)
             bash -c 'exec 3<>"/dev/tcp/127.0.0.1/$0"; echo "POST /v3/kv/txn HTTP/1.1 " >&3; cat <&3' "${url##*:}" >&2
             ;;
+        waits-for-its-store)
+            until reply=$(call SET "$key" "$owner" NX PX "$lease"); do sleep 1; done
+            [ "$reply" = OK ]
+            ;;
         fails-open) take_or_fail_open ;;
         takes-any-reply) [ -n "$(call SET "$key" "$owner" NX PX "$lease")" ] ;;
         # The entry has no ttl. Its value is its expiry time.

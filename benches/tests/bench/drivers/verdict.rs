@@ -121,6 +121,15 @@ fn an_error_is_no_grant_whether_it_comes_from_the_connection_or_from_the_server(
 }
 
 #[test]
+fn a_lock_that_still_waits_for_its_store_has_not_survived_its_errors() {
+    let run = Run::of("faults S68 --stores redis --strict", &[script("mine", "waits-for-its-store")]).json();
+    assert_eq!(row(&run, "mine", "observed"), ["not_played"]);
+    let entries = run["verdicts"][0]["not_tested"].as_array().unwrap();
+    let entry = entries.iter().find(|entry| entry["scenario"] == "S68").unwrap();
+    assert!(entry["remedy"].as_str().unwrap().contains("within 10 s while the store is down"), "{entry}");
+}
+
+#[test]
 fn only_one_of_two_clients_may_take_over_an_expired_entry() {
     must_fix("S12", script("mine", "takes-over"), &[("S12", "sends GET, DEL and then SETNX; C asked in between")]);
 }

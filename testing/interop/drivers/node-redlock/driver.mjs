@@ -34,7 +34,9 @@ const urls = process.argv[2].split(",");
 const leaseMs = Number(process.argv[3]);
 
 // Your lock begins.
-const clients = urls.map((url) => new Redis(url).on("error", (error) => console.error(`${url}: ${error}`)));
+// By default, ioredis reports an unreachable server only after a minute, and lock-bench does not wait so long.
+const options = { maxRetriesPerRequest: 2 };
+const clients = urls.map((url) => new Redis(url, options).on("error", (error) => console.error(`${url}: ${error}`)));
 await Promise.any(clients.map((client) => client.ping()));
 const redlock = new Redlock(clients);
 

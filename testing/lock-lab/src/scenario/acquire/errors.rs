@@ -8,7 +8,7 @@ use lock_testkit::history::Anomaly;
 
 use crate::contender::Contender;
 use crate::driver::{SHORT_LEASE, within};
-use crate::failure::Failure;
+use crate::failure::{Failure, NotPlayable};
 use crate::scenario::Expected::Holds;
 use crate::scenario::case::Case;
 use crate::scenario::steps::{can_refuse_writes, new_client_tries, while_writes_are_refused};
@@ -32,7 +32,7 @@ pub(super) const STORE_ERRORS: Scenario = Scenario {
     play: |case| store_errors(case).boxed(),
 };
 
-/// With its defaults, ioredis retries for about ten seconds before it reports an error.
+/// With their defaults, some clients retry for about ten seconds before they report an error, such as ioredis 5.
 const RETRIES_OF_A_DRIVER: Duration = Duration::from_secs(12);
 
 async fn store_errors(case: &Case<'_>) -> Result<(), Failure> {
@@ -44,16 +44,21 @@ async fn store_errors(case: &Case<'_>) -> Result<(), Failure> {
         proxy.cut_connections();
     }
     let limit = if case.is_driver() { RETRIES_OF_A_DRIVER } else { SHORT_LEASE };
-    let claims = while_writes_are_refused(case, async {
+    let outcomes = while_writes_are_refused(case, async {
         let mut attempts = vec![a.trying(case.long())?];
         attempts.extend(connected.as_ref().map(|client| client.trying(case.long())).transpose()?);
         attempts.extend(waiter.as_ref().map(|client| client.acquiring(case.long(), limit)).transpose()?);
-        // A client that has ended, or still waits for its store, has claimed nothing.
-        let outcomes = join_all(attempts.into_iter().map(|attempt| within(limit, attempt.outcome()))).await;
-        Ok(outcomes.iter().filter(|outcome| matches!(outcome, Some(Ok(Ok(_held))))).count())
-    });
-    if claims.await? > 0 {
-        new_client_tries(case, &case.lab.deployment(case.store())?).await?;
+        Ok(join_all(attempts.into_iter().map(|attempt| within(limit, attempt.outcome()))).await)
+    })
+    .await?;
+    // A client that has ended, or still waits for its store, has claimed nothing.
+    if outcomes.iter().any(|outcome| matches!(outcome, Some(Ok(Ok(_held))))) {
+        return new_client_tries(case, &case.lab.deployment(case.store())?).await;
+    }
+    // A's client library has reported no error yet, so the lock may still take one for a grant.
+    let is_a_silent = outcomes.first().is_some_and(Option::is_none);
+    if case.is_driver() && is_a_silent {
+        return Err(NotPlayable::NO_ANSWER.into());
     }
     Ok(())
 }
