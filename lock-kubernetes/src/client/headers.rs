@@ -5,12 +5,20 @@
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use kube::config::AuthInfo;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 use crate::problem::Problem;
 
-/// A key of `as-user-extra` becomes a part of a header's name. The server decodes these characters again.
-const ESCAPED_IN_KEY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
+/// A key of `as-user-extra` becomes a part of a header's name. These are `%` and what such a name cannot contain.
+const ESCAPED_IN_KEY: AsciiSet = {
+    let mut set = CONTROLS.add(b'%');
+    let mut delimiters: &[u8] = br#" "(),/:;<=>?@[\]{}"#;
+    while let [delimiter, rest @ ..] = delimiters {
+        set = set.add(*delimiter);
+        delimiters = rest;
+    }
+    set
+};
 
 pub(super) fn of_user(user: &AuthInfo, token: Option<&str>) -> Result<HeaderMap, Problem> {
     let mut headers = HeaderMap::new();
@@ -33,7 +41,7 @@ pub(super) fn of_user(user: &AuthInfo, token: Option<&str>) -> Result<HeaderMap,
     add("as-uid", "impersonate-uid", user.impersonate_uid.as_slice())?;
     add("as-groups", "impersonate-group", user.impersonate_groups.as_deref().unwrap_or_default())?;
     for (key, values) in user.impersonate_user_extra.iter().flatten() {
-        add("as-user-extra", &format!("impersonate-extra-{}", utf8_percent_encode(key, ESCAPED_IN_KEY)), values)?;
+        add("as-user-extra", &format!("impersonate-extra-{}", utf8_percent_encode(key, &ESCAPED_IN_KEY)), values)?;
     }
     Ok(headers)
 }
@@ -47,7 +55,7 @@ mod tests {
     #[test]
     fn each_field_becomes_its_header() {
         let user =
-            json!({ "as": "ä", "as-uid": "1", "as-groups": ["a", "b"], "as-user-extra": { "a.b/ü": ["c", "d"] } });
+            json!({ "as": "ä", "as-uid": "1", "as-groups": ["a", "b"], "as-user-extra": { "a.b+%/ü": ["c", "d"] } });
         let headers = of_user(&serde_json::from_value(user).unwrap(), Some("ö")).unwrap();
         let lines =
             headers.iter().map(|(name, value)| format!("{name}: {}", str::from_utf8(value.as_bytes()).unwrap()));
@@ -57,10 +65,18 @@ mod tests {
             "impersonate-uid: 1",
             "impersonate-group: a",
             "impersonate-group: b",
-            "impersonate-extra-a.b%2f%c3%bc: c",
-            "impersonate-extra-a.b%2f%c3%bc: d",
+            "impersonate-extra-a.b+%25%2f%c3%bc: c",
+            "impersonate-extra-a.b+%25%2f%c3%bc: d",
         ];
         assert_eq!(lines.collect::<Vec<_>>(), expected);
         assert!(headers[AUTHORIZATION].is_sensitive());
+    }
+
+    #[test]
+    fn a_key_keeps_exactly_the_characters_of_a_header_name() {
+        for key in (0..128).map(|byte| char::from(byte).to_string()).filter(|key| key != "%") {
+            let is_kept = utf8_percent_encode(&key, &ESCAPED_IN_KEY).to_string() == key;
+            assert_eq!(is_kept, HeaderName::try_from(&key).is_ok(), "{key:?}");
+        }
     }
 }
