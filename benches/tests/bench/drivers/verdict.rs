@@ -126,7 +126,7 @@ fn a_lock_that_still_waits_for_its_store_has_not_survived_its_errors() {
     assert_eq!(row(&run, "mine", "observed"), ["not_played"]);
     let entries = run["verdicts"][0]["not_tested"].as_array().unwrap();
     let entry = entries.iter().find(|entry| entry["scenario"] == "S68").unwrap();
-    assert!(entry["remedy"].as_str().unwrap().contains("within 10 s while the store is down"), "{entry}");
+    assert!(entry["remedy"].as_str().unwrap().contains("your client library's error within 10 s"), "{entry}");
 }
 
 #[test]
