@@ -9,7 +9,7 @@ use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 use crate::problem::Problem;
 
-/// A key of `as-user-extra` becomes a part of a header's name. These are `%` and what such a name cannot contain.
+/// A key of `as-user-extra` becomes a part of a header's name, so `%` and what a name cannot contain are escaped.
 const ESCAPED_IN_KEY: AsciiSet = {
     let mut set = CONTROLS.add(b'%');
     let mut delimiters: &[u8] = br#" "(),/:;<=>?@[\]{}"#;
