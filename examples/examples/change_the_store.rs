@@ -17,13 +17,15 @@ async fn ship(locks: &Locks) -> Result<u64> {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let (etcd, zookeeper) = (EtcdCluster::start()?, ZooKeeperEnsemble::start(1)?);
+    let etcd = EtcdCluster::start()?;
+    let zookeeper = ZooKeeperEnsemble::start(1)?;
 
     for (store, locks) in [
         ("etcd", Locks::new(Etcd::connect(etcd.urls()).await?)),
         ("ZooKeeper", Locks::new(ZooKeeper::connect(&zookeeper.hosts()).await?)),
     ] {
-        let (first, second) = (ship(&locks).await?, ship(&locks).await?);
+        let first = ship(&locks).await?;
+        let second = ship(&locks).await?;
         assert!(first < second);
         println!("{store}: the first holder had the token {first}, and the next one {second}");
         locks.shutdown().await?;

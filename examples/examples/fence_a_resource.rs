@@ -14,7 +14,8 @@ use lock_memory::Memory;
 #[tokio::main]
 async fn main() -> Result<()> {
     let memory = Memory::new();
-    let (ours, theirs) = (Locks::new(memory.clone()), Locks::new(memory));
+    let ours = Locks::new(memory.clone());
+    let theirs = Locks::new(memory);
     let file = File::default();
 
     let late = ours.lock("file")?.with_lease(Lease::fixed(Duration::from_millis(50))).acquire().await?;

@@ -78,7 +78,8 @@ async fn main() -> Result<(), Failure> {
     let server = PostgresServer::start()?;
     let db = PgPool::connect(&server.url()).await?;
     db.execute("CREATE TABLE orders (id bigint PRIMARY KEY, paid_through text); INSERT INTO orders VALUES (1)").await?;
-    let (slow, quick) = (Arc::new(Semaphore::new(0)), Arc::new(Semaphore::new(1)));
+    let slow = Arc::new(Semaphore::new(0));
+    let quick = Arc::new(Semaphore::new(1));
     let first = serve("the first instance", &server.url(), &slow).await?;
     let second = serve("the second instance", &server.url(), &quick).await?;
 

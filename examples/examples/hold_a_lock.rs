@@ -17,7 +17,8 @@ async fn main() -> Result<()> {
 
     let workers: Vec<_> = (0..8)
         .map(|_| {
-            let (locks, stock) = (locks.clone(), Arc::clone(&stock));
+            let locks = locks.clone();
+            let stock = Arc::clone(&stock);
             tokio::spawn(async move { count_one_in(&locks, &stock).await })
         })
         .collect();

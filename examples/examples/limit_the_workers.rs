@@ -23,7 +23,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 
     let mut workers = JoinSet::new();
     for locks in machines.iter().cycle().take(12) {
-        let (mail, service) = (locks.semaphore("mail", PERMITS)?, Arc::clone(&service));
+        let mail = locks.semaphore("mail", PERMITS)?;
+        let service = Arc::clone(&service);
         // `run` cancels the call if the permit is lost.
         workers.spawn(async move { mail.run(async |_| service.send().await).await });
     }

@@ -72,7 +72,8 @@ impl Sqlite {
         operation: &'static str,
         request: impl FnOnce(&Connection, Moment) -> rusqlite::Result<T> + Send + 'static,
     ) -> Result<T> {
-        let (file, sent_at) = (Arc::clone(&self.0), Moment::now());
+        let file = Arc::clone(&self.0);
+        let sent_at = Moment::now();
         let answer = tokio::task::spawn_blocking(move || {
             let file = file.lock().expect("no request panics");
             file.busy_timeout(sent_at.saturating_add(REQUEST_TIMEOUT).remaining())?; // the wait for the mutex counts
@@ -101,7 +102,8 @@ impl Backend for Sqlite {
 
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
         let values = values("acquire", claim, claim.lease.ttl())?;
-        let (claim, ttl) = (claim.clone(), Duration::from_millis(values.2));
+        let claim = claim.clone();
+        let ttl = Duration::from_millis(values.2);
         let request = move |file: &Connection, sent_at| {
             let token = file.query_row(ACQUIRE, values, |row| row.get(0)).optional()?;
             Ok(token.map(|token| Grant::new(claim, sent_at, ttl).with_fencing_token(FencingToken::new(token))))

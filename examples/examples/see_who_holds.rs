@@ -19,7 +19,8 @@ async fn main() -> Result<()> {
 
     for key in locks.list("invoices/").await? {
         let found = locks.inspect(&key).await?;
-        let (holder, left) = (found.label.as_deref().unwrap_or_default(), found.remaining.unwrap_or_default());
+        let holder = found.label.as_deref().unwrap_or_default();
+        let left = found.remaining.unwrap_or_default();
         println!("{key} is held by {holder}, whose lease lasts for another {left:.0?}");
         assert_eq!(holder, "billing-7 (pid 4711)");
         assert_eq!(found.fencing_token, guard.fencing_token());

@@ -15,7 +15,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let server = RedisServer::start()?;
     let shop = Locks::new(Fair::connect(&server.url()).await?);
     let admin = Locks::new(Fair::connect(&server.url()).await?);
-    let (read, write) = (shop.lock("prices")?.shared(), admin.lock("prices")?);
+    let read = shop.lock("prices")?.shared();
+    let write = admin.lock("prices")?;
     let fence = Fence::new();
 
     let readers = [read.acquire().await?, read.acquire().await?];

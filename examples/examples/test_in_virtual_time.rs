@@ -13,7 +13,8 @@ use tokio::time::Instant;
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<()> {
     tokio::time::pause();
-    let (began, real) = (Instant::now(), std::time::Instant::now());
+    let began = Instant::now();
+    let real = std::time::Instant::now();
     let locks = Locks::new(Memory::new());
 
     let guard = locks.lock("renewed")?.acquire().await?;
@@ -23,7 +24,8 @@ async fn main() -> Result<()> {
     let guard = locks.lock("fixed")?.with_lease(Lease::fixed(Duration::from_secs(60))).acquire().await?;
     assert_eq!(guard.lost().await, LossReason::Expired);
 
-    let (virtual_time, real_time) = (began.elapsed(), real.elapsed());
+    let virtual_time = began.elapsed();
+    let real_time = real.elapsed();
     println!("{virtual_time:.0?} of virtual time have passed in {real_time:.0?}");
     Ok(())
 }

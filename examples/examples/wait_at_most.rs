@@ -16,7 +16,8 @@ use lock_memory::Memory;
 async fn main() -> Result<()> {
     let memory = Memory::new();
     // Two `Locks` on one store stand for two processes.
-    let (ours, theirs) = (Locks::new(memory.clone()), Locks::new(memory));
+    let ours = Locks::new(memory.clone());
+    let theirs = Locks::new(memory);
     let held = theirs.lock("orders/42")?.acquire().await?;
 
     let lock = ours.lock("orders/42")?;

@@ -14,7 +14,9 @@ use lock_testkit::RedisServer;
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let server = RedisServer::start()?;
     let connect = async || BlindDelete::connect(&server.url()).await.map(Locks::new);
-    let (first, second, third) = (connect().await?, connect().await?, connect().await?);
+    let first = connect().await?;
+    let second = connect().await?;
+    let third = connect().await?;
 
     let late = first.lock("orders/42")?.with_lease(Lease::fixed(Duration::from_millis(200))).acquire().await?;
     let guard = second.lock("orders/42")?.acquire().await?;

@@ -62,7 +62,8 @@ pub fn for_urls(error: Error, urls: &[Url]) -> Error {
 
 /// The advice that depends on what the URLs contain.
 fn specific_advice(error: &Error, urls: &[Url]) -> Option<Advice> {
-    let (remedy, is_tls) = (remedy(error)?, urls.iter().any(|url| url.is_tls));
+    let remedy = remedy(error)?;
+    let is_tls = urls.iter().any(|url| url.is_tls);
     let has = |parameter| urls.iter().any(|url| url.has(parameter));
     let text = match remedy {
         Remedy::Authority if has("sslrootcert") && error.problem().contains("UnknownIssuer") => {

@@ -16,7 +16,8 @@ use crate::store::{Kind, Limits};
 /// ```
 /// use lock_any::{Connector, Login, Options, Secrets};
 ///
-/// # let (url, password) = ("memory:", "secret");
+/// # let url = "memory:";
+/// # let password = "secret";
 /// let locks = Connector::new(url)
 ///     .with_options(Options::default().with_label("web-1"))
 ///     .with_secrets(Secrets::new(Login::new().with_password(password)))

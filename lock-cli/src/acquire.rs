@@ -146,7 +146,8 @@ impl AcquireOptions {
             .map(|limit| if self.waited.is_zero() { limit } else { timeout_of(limit.saturating_sub(self.waited)) });
         let as_written = Vec::from_iter(keys.iter().cloned().zip(modes).map(|(key, mode)| WantedLock { key, mode }));
         // The set puts the locks into the order in which it acquires them.
-        let (mut locks, mut enclosed) = (Vec::new(), Vec::new());
+        let mut locks = Vec::new();
+        let mut enclosed = Vec::new();
         for lock in client.set(&as_written)?.locks() {
             locks.push(WantedLock { key: lock.key().clone(), mode: lock.mode() });
             if enclosing::blocks(&**client.locks.backend(), lock).await {
@@ -195,8 +196,9 @@ impl AcquireOptions {
         let granted = held.guards().iter().map(|guard| guard.grant().ttl).max().unwrap_or(Duration::MAX);
         let needed = self.ttl.length.min(self.max_hold.unwrap_or(Duration::MAX));
         if backend.name() == "zookeeper" && self.ttl.is_given && granted.as_millis() < needed.as_millis() {
-            let (granted, ttl, session) =
-                (format_duration(granted), format_duration(self.ttl.length), self.ttl.length * 2);
+            let granted = format_duration(granted);
+            let ttl = format_duration(self.ttl.length);
+            let session = self.ttl.length * 2;
             tracing::warn!(
                 name: NO_DANGER,
                 "ZooKeeper grants a lease of only {granted} instead of {ttl}; lower --ttl, or raise the servers' \

@@ -19,7 +19,8 @@ pub(crate) fn parse_timeout(text: &str) -> Result<Duration, String> {
 
 /// Reads how long a lock may be held.
 pub(crate) fn parse_max_hold(text: &str) -> Result<Duration, String> {
-    let (limit, least) = (parse(text)?, Options::MIN_MAX_HOLD);
+    let limit = parse(text)?;
+    let least = Options::MIN_MAX_HOLD;
     if limit < least { Err(format!("that leaves no time to work; write {least:?} or more")) } else { Ok(limit) }
 }
 

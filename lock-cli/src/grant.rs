@@ -93,7 +93,8 @@ pub(crate) fn check(options: &CheckOptions) -> Result<u8, Failure> {
         let stored = found.remaining.ok_or_else(unknown)?.saturating_sub(uncertainty.unwrap_or_default());
         let left = sent_at.saturating_add(stored.saturating_sub(drift(stored))).remaining();
         if left < needed {
-            let (left, needed) = (duration::rounded(left), format_duration(needed));
+            let left = duration::rounded(left);
+            let needed = format_duration(needed);
             let advice = "release it, and hold it again with a longer --detach";
             return Err(Failure::new(
                 LOST,

@@ -121,7 +121,8 @@ async fn hold(locks: &Locks, guard: LockGuard, max_hold: Option<Duration>, end: 
     let key = guard.key().clone();
     let lost = |reason: LossReason| Err(Failure::new(LOST, format!("`{key}` is lost: {reason}; stop the work")));
     // At most a third of the lease, so that a renewal has been tried before the lock is given up.
-    let (watch, grace) = (guard.watch(), GRACE.min(acquire::granted_ttl(&guard, max_hold) / 3));
+    let watch = guard.watch();
+    let grace = GRACE.min(acquire::granted_ttl(&guard, max_hold) / 3);
     let token = guard.fencing_token().map_or_else(|| "-".to_owned(), |token| token.to_string());
     if let Err(failure) = output::print(&format!("{token} {}\n", process::id())) {
         acquire::shut_down(locks).await;
@@ -187,7 +188,8 @@ async fn hold(locks: &Locks, guard: LockGuard, max_hold: Option<Duration>, end: 
 /// Leaves the lock in the store for `time`. No background process renews it, because that could die unnoticed.
 async fn detach(locks: &Locks, store: &Store, guard: LockGuard, time: Duration) -> Result<u8, Failure> {
     let token = guard.fencing_token().ok_or_else(grant::without_tokens)?;
-    let (backend, granted) = (locks.backend(), guard.grant().clone());
+    let backend = locks.backend();
+    let granted = guard.grant().clone();
     let detached = async {
         if guard.release_after(time).await? == Release::Released && store.clock_margin().is_some() {
             keep_clock_margin(&**backend, &granted, time).await?;

@@ -152,7 +152,8 @@ impl Options {
 pub(crate) fn run(options: Options) -> Result<u8, Failure> {
     // The supervisor has the same arguments as the launcher.
     if let Ok(launcher) = env::var(launcher::LAUNCHER) {
-        let (store, acquire) = (options.acquire.fit(options.store.read_inherited()?), options.acquire.clone());
+        let store = options.acquire.fit(options.store.read_inherited()?);
+        let acquire = options.acquire.clone();
         return acquire.with_conflict_code(supervisor::run(options, store, &launcher));
     }
     options.check()?;

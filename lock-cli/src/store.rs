@@ -48,7 +48,8 @@ impl Store {
 
     fn new(urls: Vec<Url>, is_redlock: bool, mut limits: Limits, sources: Sources) -> Result<Self, Failure> {
         if urls.iter().any(|url| url.password.len() > LIMIT) {
-            let (source, limit) = (sources.password, LIMIT / 1024);
+            let source = sources.password;
+            let limit = LIMIT / 1024;
             return Err(Failure::usage(format!("the password in {source} is larger than {limit} KiB; correct it")));
         }
         if urls.iter().any(|url| url.is_tls || matches!(url.scheme, Scheme::Postgres | Scheme::MySql)) {
@@ -116,7 +117,8 @@ impl Store {
 
     /// Returns `None` if no user and no password has invisible characters or quotes around it.
     fn clean_login(&self) -> Option<CleanLogin> {
-        let (mut urls, mut extras) = (self.urls.clone(), None);
+        let mut urls = self.urls.clone();
+        let mut extras = None;
         let mut clean = |text: &mut String, what: &str, source: &str| {
             if input::clean(text) != text {
                 extras = extras.take().or_else(|| Some(format!("{what} in {source} {}", input::extras(text)?)));

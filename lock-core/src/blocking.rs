@@ -90,7 +90,8 @@ impl Locks {
     ///
     /// As for [`crate::Locks::inspect`].
     pub fn inspect(&self, name: impl AsRef<str>) -> Result<Inspection> {
-        let (locks, key) = (self.background.locks().clone(), LockKey::new(name)?);
+        let locks = self.background.locks().clone();
+        let key = LockKey::new(name)?;
         self.background.wait(async move { locks.inspect(key).await })
     }
 
@@ -100,7 +101,8 @@ impl Locks {
     ///
     /// As for [`crate::Locks::list`].
     pub fn list(&self, prefix: &str) -> Result<Vec<LockKey>> {
-        let (locks, prefix) = (self.background.locks().clone(), prefix.to_owned());
+        let locks = self.background.locks().clone();
+        let prefix = prefix.to_owned();
         self.background.wait(async move { locks.list(&prefix).await })
     }
 
@@ -111,7 +113,8 @@ impl Locks {
     ///
     /// As for [`crate::Locks::force_release`].
     pub fn force_release(&self, name: impl AsRef<str>) -> Result<Release> {
-        let (locks, key) = (self.background.locks().clone(), LockKey::new(name)?);
+        let locks = self.background.locks().clone();
+        let key = LockKey::new(name)?;
         self.background.wait(async move { locks.force_release(key).await })
     }
 
@@ -366,7 +369,8 @@ impl LockGuard {
         F: Future<Output = Result<T>> + Send + 'static,
     {
         self.background.process.check()?;
-        let (guard, background) = (Arc::clone(&self.guard), Arc::clone(&self.background));
+        let guard = Arc::clone(&self.guard);
+        let background = Arc::clone(&self.background);
         drop(self);
         background.wait(call(Arc::into_inner(guard).expect("a call drops its clone before it returns")))
     }

@@ -38,7 +38,8 @@ impl Error {
         operation: &'static str,
         message: impl Into<String>,
     ) -> Self {
-        let (backend, message) = (backend.into(), message.into().into_boxed_str());
+        let backend = backend.into();
+        let message = message.into().into_boxed_str();
         let is_temporary = kind == ErrorKind::Unavailable;
         Self(Arc::new(Inner {
             kind,

@@ -92,7 +92,9 @@ impl Follower {
     }
 
     fn of(backend: Arc<dyn Backend>, selection: Selection) -> Self {
-        let (interval, known, changes) = (Duration::from_secs(1), BTreeMap::new(), VecDeque::new());
+        let interval = Duration::from_secs(1);
+        let known = BTreeMap::new();
+        let changes = VecDeque::new();
         Self {
             backend,
             selection,

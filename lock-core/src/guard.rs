@@ -145,7 +145,8 @@ impl LockGuard {
     ///
     /// If the future is dropped, the result is lost: the extension may or may not take place.
     pub async fn extend(&self, ttl: Duration) -> Result<()> {
-        let (driver, watch) = (&self.handle.driver, self.watched());
+        let driver = &self.handle.driver;
+        let watch = self.watched();
         lease::check_ttl(ttl, driver.guarantees().min_ttl, driver.backend.name(), "extend")
             .map_err(|error| error.with_key(self.key()))?;
         watch.extend(driver, ttl).await
@@ -192,7 +193,8 @@ impl LockGuard {
             reason = self.lost() => return Err(self.watched().lost_error("run", reason)),
             value = body(&self) => value,
         };
-        let (watch, deadline) = (self.watch(), self.deadline());
+        let watch = self.watch();
+        let deadline = self.deadline();
         watch.check_in("run")?;
         if self.has_jobs() {
             // The body has stopped waiting for its blocking work, which releases the lock when it returns.

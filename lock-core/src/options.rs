@@ -207,7 +207,8 @@ pub(crate) fn check(options: &Options, backend: &str, operation: &'static str) -
         return refused(format!("`max_hold` of {limit:?} leaves no time to work; set {min:?} or more"));
     }
     if let Some(label) = options.label.as_ref().filter(|label| label.len() > Options::MAX_LABEL_LEN) {
-        let (len, max) = (label.len(), Options::MAX_LABEL_LEN);
+        let len = label.len();
+        let max = Options::MAX_LABEL_LEN;
         return refused(format!("the label has {len} bytes, but the maximum is {max}; set a shorter one"));
     }
     if options.keeper_thread {

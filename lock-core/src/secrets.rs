@@ -99,7 +99,8 @@ impl Secrets {
     ///
     /// Nothing is lost if the future is dropped.
     pub async fn changed(&self, known: &Login) -> Login {
-        let (mut own, mut other) = (self.login.subscribe(), self.fallback.as_deref().unwrap_or(self).login.subscribe());
+        let mut own = self.login.subscribe();
+        let mut other = self.fallback.as_deref().unwrap_or(self).login.subscribe();
         loop {
             let login = self.current();
             if login != *known {

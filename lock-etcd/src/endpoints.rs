@@ -181,7 +181,9 @@ impl Endpoints {
 
     pub(crate) async fn get(&self, key: &[u8], options: GetOptions) -> Result<GetResponse, Failure> {
         self.call_idempotent(&|parts: &ClientParts| {
-            let (mut kv, key, options) = (parts.connection.kv.clone(), key.to_owned(), options.clone());
+            let mut kv = parts.connection.kv.clone();
+            let key = key.to_owned();
+            let options = options.clone();
             async move { kv.get(key, Some(options)).await }
         })
         .await
@@ -205,7 +207,8 @@ impl Endpoints {
     ) -> Result<(), Failure> {
         let sent_at = Moment::now();
         self.call_idempotent(&|parts: &ClientParts| {
-            let (connection, note) = (Arc::clone(&parts.connection), note.clone());
+            let connection = Arc::clone(&parts.connection);
+            let note = note.clone();
             async move {
                 let reply = keep_alive::send(&connection, id).await?;
                 if connection.check(reply.origin()).is_ok() {
@@ -417,7 +420,8 @@ fn transaction(
     txn: impl Fn() -> Txn + Send + Sync,
 ) -> impl Fn(&ClientParts) -> BoxFuture<'static, Result<TxnResponse, ClientError>> + Send + Sync {
     move |parts| {
-        let (mut kv, txn) = (parts.connection.kv.clone(), txn());
+        let mut kv = parts.connection.kv.clone();
+        let txn = txn();
         async move { kv.txn(txn).await }.boxed()
     }
 }

@@ -174,7 +174,8 @@ impl Etcd {
 
     async fn new(options: EtcdOptions, open: impl FnOnce(Arc<Cluster>, Timeouts) -> Endpoints + Send) -> Result<Self> {
         let timeouts = options.timeouts().map_err(|message| invalid("connect", message))?;
-        let (cluster_id, has_secrets) = (options.cluster_id, options.secrets.is_some());
+        let cluster_id = options.cluster_id;
+        let has_secrets = options.secrets.is_some();
         let limit = RequestLimit::new(options.request_limit, options.has_default_request_timeout());
         let layout = Layout::new(options)?;
         // No client is named `connect`, so this key is below the prefix and belongs to no lock or lease.

@@ -191,7 +191,8 @@ impl Leases {
             match answer {
                 Ok(()) | Err(Failure::LeaseGone) => self.mark_lost(lease),
                 Err(failure) => {
-                    let (lease, error) = (lease.id, explain(failure, "revoke"));
+                    let lease = lease.id;
+                    let error = explain(failure, "revoke");
                     tracing::debug!(lease, %error, "an unused lease could not be revoked; it ends with its ttl");
                 }
             }
@@ -382,7 +383,8 @@ impl Drop for Leases {
 async fn watch_markers(leases: Weak<Leases>) {
     let mut pause = SHORTEST_PAUSE;
     while let Some(strong) = leases.upgrade() {
-        let (endpoints, markers) = (Arc::clone(&strong.endpoints), strong.layout.markers(&strong.instance));
+        let endpoints = Arc::clone(&strong.endpoints);
+        let markers = strong.layout.markers(&strong.instance);
         // Check after the watch has started, so that no loss is missed between the two.
         let watch = match endpoints.watch_deletions(&Watched::Prefix(markers)).await {
             Ok(watch) => strong.check_markers().await.map(|()| watch),

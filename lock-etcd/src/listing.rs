@@ -120,7 +120,8 @@ async fn holders(endpoints: &Endpoints, queue: &str) -> Result<(Vec<KeyValue>, u
     if queued.more() && queued.kvs().first().is_some_and(|first| !mode(queue, first).is_exclusive()) {
         queued = endpoints.get(queue.as_bytes(), oldest_first()).await?;
     }
-    let (mut holders, mut before) = (queued.take_kvs(), Predecessors::default());
+    let mut holders = queued.take_kvs();
+    let mut before = Predecessors::default();
     holders.retain(|kv| {
         let mode = mode(queue, kv);
         let is_admitted = before.admit(mode);

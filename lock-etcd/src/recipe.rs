@@ -74,7 +74,8 @@ impl<'a> QueueEntry<'a> {
         lease: LeaseUse,
         claim_key: ClaimKey,
     ) -> Self {
-        let (key, tombstone) = (claim_key.name(&leases.instance), leases.layout.tombstone(lease.id, claim.id));
+        let key = claim_key.name(&leases.instance);
+        let tombstone = leases.layout.tombstone(lease.id, claim.id);
         Self { leases, claim, lease, queue, key, claim_key, tombstone }
     }
 

@@ -34,7 +34,8 @@ impl AllowedRequests {
     }
 
     pub(crate) fn contains(&self, method: &Method, path: &str) -> bool {
-        let (state, request) = (self.state(), hash(method, path));
+        let state = self.state();
+        let request = hash(method, path);
         state.recent.contains(&request) || state.older.contains(&request)
     }
 

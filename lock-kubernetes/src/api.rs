@@ -210,7 +210,8 @@ impl Api {
 
     /// Starts a watch of a Lease, which the server ends after `length`. Returns its events, one on each line.
     pub(crate) async fn watch(&self, name: &str, version: &str, length: Duration) -> Result<Events, Problem> {
-        let (leases, seconds) = (self.leases(), length.as_secs());
+        let leases = self.leases();
+        let seconds = length.as_secs();
         let selection = format!("fieldSelector=metadata.name%3D{name}&resourceVersion={version}");
         let path = format!("{leases}?watch=true&allowWatchBookmarks=true&timeoutSeconds={seconds}&{selection}");
         match self.client.watch(&path).await? {
@@ -269,7 +270,8 @@ impl Api {
         if !record.end_depends_on_server() {
             return Ok(record);
         }
-        let (version, looks_renewed) = (self.version().await?, record.looks_renewed());
+        let version = self.version().await?;
+        let looks_renewed = record.looks_renewed();
         let is_reliable = match version {
             // During an upgrade, the holder's API server may be one version behind.
             Some(RECORDS_EACH_WRITE) => !looks_renewed,

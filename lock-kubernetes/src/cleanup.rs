@@ -65,7 +65,9 @@ impl Cleanup {
 
 /// Returns how many Leases are left.
 async fn pass(api: &Api, clock_margin: Duration) -> Result<u32, Problem> {
-    let (selection, mut next, mut kept) = (ListParams::default().labels(TEMPORARY), None, 0_u32);
+    let selection = ListParams::default().labels(TEMPORARY);
+    let mut next = None;
+    let mut kept = 0_u32;
     loop {
         let page = api.list(&selection, next).await?;
         for record in page.records {

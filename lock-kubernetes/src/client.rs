@@ -109,7 +109,8 @@ impl Client {
         };
         let server = format!("{scheme}://{host}{}", url.port().map_or_default(|port| format!(":{port}")));
         let proxy = config.proxy_url.as_ref().and_then(Uri::host).map(|host| format!(" through the proxy {host}"));
-        let (has_tls, skips_check) = (scheme == "https", config.accept_invalid_certs);
+        let has_tls = scheme == "https";
+        let skips_check = config.accept_invalid_certs;
         let logins = LoginCache::new(config, options.login_timeout()).await?;
         if has_tls && skips_check {
             UNCHECKED_WARNING.call_once(|| {
@@ -125,7 +126,8 @@ impl Client {
         }
         let pool = Pool::new(format!("{server}{}", proxy.unwrap_or_default()), options.handshake_timeout());
         pool.open_first(&logins.last().dialer, options.request_limit).await?;
-        let (usual_timeout, may_grow) = (options.request_limit, options.has_default_request_timeout());
+        let usual_timeout = options.request_limit;
+        let may_grow = options.has_default_request_timeout();
         Ok(Self {
             server,
             origin,
@@ -239,7 +241,8 @@ impl Client {
         request: Request<String>,
         expected: Expected,
     ) -> Result<Option<Reply>, Problem> {
-        let (effect, is_put) = (effect_of(&request), request.method() == Method::PUT);
+        let effect = effect_of(&request);
+        let is_put = request.method() == Method::PUT;
         // `growth` extends this wait to the current timeout.
         let min_wait = match expected {
             Expected::FirstAnswer { max_wait } => max_wait,
@@ -264,7 +267,8 @@ impl Client {
         if is_measured_write {
             self.write_allowance.note_timeout();
         }
-        let (pool, late_writes) = (Arc::downgrade(&self.pool), self.late_writes.clone());
+        let pool = Arc::downgrade(&self.pool);
+        let late_writes = self.late_writes.clone();
         let write_allowance = self.write_allowance.clone();
         let is_answered = async move {
             let Ok(Some(Reply { answer, events, connection })) = reply.await else { return false };
@@ -308,12 +312,14 @@ impl Reply {
         mut connection: Connection,
         expected: Expected,
     ) -> hyper::Result<Option<Self>> {
-        let (effect, sent_at) = (effect_of(&request), Moment::now());
+        let effect = effect_of(&request);
+        let sent_at = Moment::now();
         let (head, body) = match connection.sender.try_send_request(request).await.map(Response::into_parts) {
             Ok(response) => response,
             Err(error) => {
                 // hyper returns the request only if it has sent nothing of it.
-                let (is_unsent, was_idle) = (error.message().is_some(), connection.idle_since.is_some());
+                let is_unsent = error.message().is_some();
+                let was_idle = connection.idle_since.is_some();
                 return if is_unsent && was_idle { Ok(None) } else { Err(error.into_error()) };
             }
         };

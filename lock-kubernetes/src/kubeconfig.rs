@@ -120,7 +120,8 @@ fn merged(paths: &[PathBuf]) -> Result<Kubeconfig, KubeconfigError> {
 
 fn read(path: &Path) -> Result<Kubeconfig, KubeconfigError> {
     let failed = |cause| KubeconfigError::ReadConfig(cause, path.to_owned());
-    let (text, path) = (read_text(path).map_err(failed)?, path::absolute(path).map_err(failed)?);
+    let text = read_text(path).map_err(failed)?;
+    let path = path::absolute(path).map_err(failed)?;
     parse(&text, path.parent().unwrap_or(&path))
 }
 

@@ -262,7 +262,8 @@ impl Kubernetes {
         let ttl = round_ttl(ttl, "renew", &grant.claim.key)?;
         let error = |problem: Problem| problem.into_error("renew", Some(&grant.claim.key));
         let held = Held::of(grant).map_err(error)?;
-        let (seen, terms) = (held.seen().clone(), Terms { ttl, is_released: is_last });
+        let seen = held.seen().clone();
+        let terms = Terms { ttl, is_released: is_last };
         // After a timeout, a new write needs a new connection, a conflict and a read first. So accept the late reply to
         // the earlier write if it arrives sooner. That write gives an earlier deadline, which is enough only if further
         // renewals follow.
@@ -284,7 +285,8 @@ impl Kubernetes {
 
     /// Returns `None` if the lock is lost.
     async fn write_renewal(&self, claim: &Claim, held: &Held, terms: Terms) -> Result<Option<Written>, Problem> {
-        let (api, mut seen) = (&self.0.api, held.seen().clone());
+        let api = &self.0.api;
+        let mut seen = held.seen().clone();
         for _ in 0..ATTEMPTS {
             if seen.remaining().is_zero() {
                 // The lease has expired. Free it, because a new client would otherwise wait for the clock margin.
@@ -385,7 +387,8 @@ impl Backend for Kubernetes {
     async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
         // The watch starts after the first attempt, so that a free lock needs none. A client that steps back listens
         // first.
-        let (watch, start_watch) = (Watch::default(), Notify::new());
+        let watch = Watch::default();
+        let start_watch = Notify::new();
         if stop.steps_back_for().is_some() {
             start_watch.notify_one();
         }
@@ -442,7 +445,10 @@ impl Backend for Kubernetes {
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<LockKey>> {
-        let (api, all, mut keys, mut next) = (&self.0.api, ListParams::default(), Vec::new(), None);
+        let api = &self.0.api;
+        let all = ListParams::default();
+        let mut keys = Vec::new();
+        let mut next = None;
         loop {
             let page = api.repeat_if_throttled(|| api.list(&all, next.clone())).await;
             let page = api.client.origin.explain(page, "list", None, Lease::default().ttl())?;

@@ -65,7 +65,8 @@ impl Limiter {
             let message = "the API server is too slow to renew all locks in time; hold fewer, or use a longer ttl";
             return Err(Problem::unavailable(message));
         }
-        let (began, mut call) = (Moment::now(), pin!(call));
+        let began = Moment::now();
+        let mut call = pin!(call);
         let early = timeout(Self::RENEWAL_TURN, &mut call).await;
         drop(turn);
         let outcome = match early {

@@ -41,7 +41,8 @@ pub(crate) struct Problem {
 impl Problem {
     /// A problem with a request that was not applied.
     pub(crate) fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
-        let (effect, message) = (Effect::None, message.into());
+        let effect = Effect::None;
+        let message = message.into();
         Self {
             kind,
             effect,

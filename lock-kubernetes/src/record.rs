@@ -154,7 +154,8 @@ impl Record {
     /// Whether both records show the same grant, which may have been renewed in between. After a forced release, a late
     /// request can create the Lease again with the same holder.
     pub(crate) fn has_grant_of(&self, earlier: &Self) -> bool {
-        let (now, before) = (&self.spec, &earlier.spec);
+        let now = &self.spec;
+        let before = &earlier.spec;
         // A manifest may have reset a field of the spec.
         let is_same = match (self.saved_token(), earlier.saved_token()) {
             (Some(now), Some(before)) => now == before,
@@ -287,7 +288,8 @@ impl Record {
 }
 
 fn held(mut lease: Lease, claim: &Claim, ttl: Duration, transitions: i32) -> Lease {
-    let (id, now) = (id_of(claim), MicroTime(now()));
+    let id = id_of(claim);
+    let now = MicroTime(now());
     let spec = lease.spec.get_or_insert_default();
     // `kubectl get leases` shows the holder, so it begins with the label.
     spec.holder_identity = Some(claim.label.as_ref().map_or_else(|| id.clone(), |label| format!("{label}_{id}")));
@@ -298,7 +300,8 @@ fn held(mut lease: Lease, claim: &Claim, ttl: Duration, transitions: i32) -> Lea
 }
 
 fn with_terms(mut lease: Lease, claim: &Claim, terms: Terms) -> Lease {
-    let (id, version) = (id_of(claim), lease.metadata.resource_version.clone().unwrap_or_default());
+    let id = id_of(claim);
+    let version = lease.metadata.resource_version.clone().unwrap_or_default();
     lease.spec.get_or_insert_default().lease_duration_seconds = Some(seconds(terms.ttl));
     terms.write(annotations(&mut lease), &id, &version);
     annotations(&mut lease).insert(CLAIM.to_owned(), id);

@@ -48,7 +48,8 @@ impl Watch {
 
         let mut version = self.observation().as_ref().map(|seen| seen.record.version().to_owned());
         loop {
-            let (earliest_next, is_resumed) = (Moment::now().saturating_add(FLOOR), version.is_some());
+            let earliest_next = Moment::now().saturating_add(FLOOR);
+            let is_resumed = version.is_some();
             match self.round(api, name, version.take()).await {
                 Ok(WatchEnd::Complete { version: last }) => version = Some(last),
                 // The server no longer has the changes since that version (410). The list shows what was missed.

@@ -140,7 +140,8 @@ impl Local {
 
     async fn start(directory: Option<PathBuf>, options: Options) -> Result<Self> {
         options.check().map_err(|failure| failure.during("open"))?;
-        let (max_wait, may_grow) = (options.request_limit.max(MIN_OPEN_TIMEOUT), false);
+        let max_wait = options.request_limit.max(MIN_OPEN_TIMEOUT);
+        let may_grow = false;
         let shown = directory.clone().unwrap_or_else(|| Path::new("~").join(IN_HOME));
         // Only the default directory must be private, because a named one may be shared on purpose.
         let is_private = directory.is_none();
@@ -165,7 +166,8 @@ impl Local {
     async fn attempt(&self, claim: &Claim) -> Result<Tried> {
         let with_key = |error: Error| error.with_key(&claim.key);
         let ttl = Self::GUARANTEES.round_ttl(claim.lease.ttl(), NAME, "acquire").map_err(with_key)?;
-        let (sent_at, owned) = (Moment::now(), claim.clone());
+        let sent_at = Moment::now();
+        let owned = claim.clone();
         let acquired = self.request("acquire", move |directory| protocol::acquire(directory, &owned, ttl)).await;
         Ok(match acquired.map_err(with_key)? {
             Acquired::Granted { token } => {
@@ -279,7 +281,8 @@ impl Backend for Local {
         const SHORT_HOLD: Duration = Duration::from_millis(1);
         const SHORT_HOLDS_PER_LOOK: u128 = 8;
 
-        let (key, of) = (grant.claim.key.clone(), holder(grant));
+        let key = grant.claim.key.clone();
+        let of = holder(grant);
         let was_long = grant.sent_at.saturating_add(SHORT_HOLD) < Moment::now();
         // Claim ids are random.
         let looks_for_mark = was_long || grant.claim.id.bits().is_multiple_of(SHORT_HOLDS_PER_LOOK);

@@ -27,7 +27,8 @@ use crate::state::State;
 
 /// Grants the lock if it is free. If `claim` holds it already, its lease does not get shorter.
 pub(crate) fn acquire(directory: &Directory, claim: &Claim, ttl: Duration) -> Result<Acquired> {
-    let (entry, id) = (entry_of(directory, &claim.key), claim.id.bits());
+    let entry = entry_of(directory, &claim.key);
+    let id = claim.id.bits();
     retry(directory, &entry, |state, now| {
         let Some(state) = state else {
             return directory.create(&entry, claim.key.as_str()).map(|()| Step::Again);

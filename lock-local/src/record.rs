@@ -16,14 +16,17 @@ impl Record {
 
     pub(crate) fn prefix_and_key(&self) -> Option<(&str, &str)> {
         let mut parts = self.parts();
-        let (prefix, key) = (parts.next()?, parts.next()?);
+        let prefix = parts.next()?;
+        let key = parts.next()?;
         Some((str::from_utf8(prefix).ok()?, str::from_utf8(key).ok()?))
     }
 
     /// Returns the label, if it is that of the grant with `token`.
     pub(crate) fn label(&self, token: u64) -> Option<String> {
         let mut parts = self.parts();
-        let (_prefix, _key, rest) = (parts.next()?, parts.next()?, parts.next()?);
+        let _prefix = parts.next()?;
+        let _key = parts.next()?;
+        let rest = parts.next()?;
         let rest = String::from_utf8_lossy(rest);
         let (length, label) = rest.strip_prefix(&format!("{token} "))?.split_once(' ')?;
         Some(label.get(..length.parse().ok()?)?.to_owned())

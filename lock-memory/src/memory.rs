@@ -46,7 +46,8 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 /// use lock_memory::Memory;
 ///
 /// let memory = Memory::new();
-/// let (one, other) = (Locks::new(memory.clone()), Locks::new(memory));
+/// let one = Locks::new(memory.clone());
+/// let other = Locks::new(memory);
 /// let guard = one.lock("orders/42")?.acquire().await?;
 /// assert!(other.lock("orders/42")?.try_acquire().await?.is_none());
 /// # Ok(())
@@ -215,7 +216,8 @@ impl Backend for Memory {
     }
 
     async fn force_release_seen(&self, key: &LockKey, seen: &Inspection) -> Result<Release> {
-        let (mut table, now) = (self.table_for_request("force_release", Some(key))?, Moment::now());
+        let mut table = self.table_for_request("force_release", Some(key))?;
+        let now = Moment::now();
         Ok(outcome(table.inspect(key, now).has_grant_of(seen) && table.force_release(key, now)))
     }
 

@@ -71,7 +71,8 @@ impl Connection {
     ) -> Result<Self> {
         let connection = Self { transport: Arc::new(transport), server, strategy, growth: options.growth(), options };
         connection.check_options("connect")?;
-        let (server, max_wait) = (&connection.server, connection.options.login_timeout());
+        let server = &connection.server;
+        let max_wait = connection.options.login_timeout();
         let opened = timeout(max_wait, connection.transport.open(max_wait)).await;
         let opened = opened.map_err(|_elapsed| timed_out(max_wait, server, strategy, "connect"))?;
         opened.map_err(|error| from_redis(error, server, strategy, "connect"))?;
@@ -181,7 +182,9 @@ impl Connection {
     async fn send<T: FromRedisValue>(&self, operation: &'static str, command: &Cmd) -> Result<T> {
         // Checked for each request, because `with_config` replaces the options and cannot return an error.
         self.check_options(operation)?;
-        let (max_wait, since, mut sent) = (self.options.request_limit, Moment::now(), false);
+        let max_wait = self.options.request_limit;
+        let since = Moment::now();
+        let mut sent = false;
         let answer = match self
             .growth
             .timeout(max_wait, self.transport.ask(command, self.options.login_timeout(), &mut sent))

@@ -77,7 +77,8 @@ impl Transport {
     pub(crate) fn set_aside(&self, since: Moment) {
         let Self::Own(own) = self else { return };
         let Some(OpenConnection { mut connection, .. }) = own.take(since) else { return };
-        let (current, mut probe) = (Arc::clone(&own.current), JoinSet::new());
+        let current = Arc::clone(&own.current);
+        let mut probe = JoinSet::new();
         probe.spawn(async move {
             if answers_ping(&mut connection).await {
                 current.send_modify(|current| {
@@ -207,7 +208,8 @@ async fn log_in(
     current: Arc<watch::Sender<Option<OpenConnection>>>,
 ) -> RedisResult<OpenConnection> {
     if let Some(secrets) = secrets {
-        let (login, info) = (secrets.reload().await, client.get_connection_info());
+        let login = secrets.reload().await;
+        let info = client.get_connection_info();
         let mut settings = info.redis_settings().clone();
         if let Some(user) = login.user() {
             settings = settings.set_username(user);

@@ -122,7 +122,8 @@ impl Advisory {
     }
 
     async fn new(source: Source) -> Result<Self> {
-        let (secrets, may_grow) = (None, true);
+        let secrets = None;
+        let may_grow = true;
         let server = Server::new(source, secrets, RequestLimit::new(REQUEST_TIMEOUT, may_grow));
         let locks = SessionLocks { server, request_timeout: REQUEST_TIMEOUT };
         let first = locks.open().await.map_err(|failure| error::explain_connect(failure, NAME, &locks.server))?;

@@ -24,7 +24,8 @@ pub async fn sweep(lease: &Lease) -> lock_core::Result<()> {
 /// Rewrites the SQL of the statements, even behind a pooler. The lab uses it to check that it detects broken SQL.
 #[must_use]
 pub fn with_statements(mut lease: Lease, change: impl FnMut(&str) -> String) -> Lease {
-    let (changed, table) = (Statements::new(&lease.names, change), &mut lease.table);
+    let changed = Statements::new(&lease.names, change);
+    let table = &mut lease.table;
     changed.acquire.set_callable(table.statements.acquire.is_callable());
     changed.release.set_callable(table.statements.release.is_callable());
     table.statements = Arc::new(changed);

@@ -274,7 +274,8 @@ impl Lease {
         if self.table.connections.has_pooler() {
             let schema = [Value::Optional(self.names.schema())];
             let Answer { rows, .. } = self.table.connections.run(&self.table.statements.callable, &schema).await?;
-            let (mut can_acquire, mut can_release) = (false, false);
+            let mut can_acquire = false;
+            let mut can_release = false;
             // There is a row for each of the two functions that this user can call.
             for row in rows {
                 if row.try_get("acquires")? {

@@ -16,7 +16,8 @@ use crate::{Connection, ConnectionOptions};
 pub async fn connect(client: &Client, options: &ConnectionOptions) -> RedisResult<MultiplexedConnection> {
     // The response timeout is set after the login, which may take longer.
     let config = AsyncConnectionConfig::new().set_response_timeout(None);
-    let (opener, mut tasks) = (SocketOpener::new(client, options, &options.login().await)?, JoinSet::new());
+    let opener = SocketOpener::new(client, options, &options.login().await)?;
+    let mut tasks = JoinSet::new();
     let mut connection = opener.connect_within(options.connect_limit, config, &mut tasks).await?;
     connection.set_response_timeout(options.request_limit);
     tasks.detach_all();

@@ -95,7 +95,8 @@ impl Algorithm {
 
         // Step 1: read the clock.
         let sent_at = Moment::now();
-        let (node_timeout, valid_until) = (nodes.timeout_for(&settings.options, ttl.given), valid_until(ttl, sent_at));
+        let node_timeout = nodes.timeout_for(&settings.options, ttl.given);
+        let valid_until = valid_until(ttl, sent_at);
         let mut round =
             Round::new(RoundKind::Acquire, nodes.len(), sent_at.saturating_add(node_timeout), Some(valid_until));
         if by == Caller::Waiter {
@@ -104,9 +105,11 @@ impl Algorithm {
         let round = SharedRound::new(round);
 
         // Step 2: ask all nodes at the same time.
-        let (refusals, ballot) = (Arc::new(RefusalLog::default()), Arc::new(Ballot::new(entry, round_number, ttl)));
+        let refusals = Arc::new(RefusalLog::default());
+        let ballot = Arc::new(Ballot::new(entry, round_number, ttl));
         let mut calls = nodes.calls(|nodes, at| {
-            let (ballot, refusals) = (Arc::clone(&ballot), Arc::clone(&refusals));
+            let ballot = Arc::clone(&ballot);
+            let refusals = Arc::clone(&refusals);
             async move {
                 match nodes[at].acquire(&ballot).await? {
                     Ok(reading) => Ok(Some(reading)),
@@ -142,7 +145,9 @@ impl Algorithm {
                     Ok(grant)
                 };
                 grant.map(|grant| {
-                    let (entry, token, ttl) = (Arc::clone(entry), grant.fencing_token, ttl.clone());
+                    let entry = Arc::clone(entry);
+                    let token = grant.fencing_token;
+                    let ttl = ttl.clone();
                     let lease = WonLease { won, entry, token, ttl, sent_at, is_last: false };
                     restoration = Some(Restoration::new(nodes, node_timeout, lease));
                     Outcome::Granted(grant)
@@ -167,7 +172,8 @@ impl Algorithm {
         let Self { nodes, settings, tokens } = self;
         let mut batch = Batch::default();
         let added: Vec<_> = renewals.iter().map(|renew| batch.add(settings, renew)).collect();
-        let (batch, sent_at) = (Arc::new(batch), Moment::now());
+        let batch = Arc::new(batch);
+        let sent_at = Moment::now();
         let round = |item: &Item| {
             let ttl = &item.request.ttl;
             let timeout_at = sent_at.saturating_add(nodes.timeout_for(&settings.options, ttl.given));
@@ -192,7 +198,8 @@ impl Algorithm {
 
     /// The result of one renewal. The lock is lost only if the nodes say so; silent nodes may still hold it.
     fn renewed(&self, item: &Item, tally: &Tally<()>, sent_at: Moment) -> Result<Renewal> {
-        let (ttl, name) = (item.request.ttl.given, self.settings.name());
+        let ttl = item.request.ttl.given;
+        let name = self.settings.name();
         match tally.verdict {
             Verdict::Won => Ok(Renewal::new(sent_at, ttl)),
             Verdict::TooLate => Err(too_late(ttl, name, "renew")),
@@ -235,7 +242,8 @@ impl Algorithm {
     pub(crate) async fn abandon(&self, claim: &Claim) -> Result<Undone> {
         // A node's reply counts as a yes whether the key existed or not, because it does not exist now. A majority of
         // such nodes is enough: the votes that may remain on a minority are not a lock.
-        let (always_yes, no_grant) = (|_woken| Some(0), None);
+        let always_yes = |_woken| Some(0);
+        let no_grant = None;
         let (tally, node_timeout) = self.release_all(claim, claim.lease.ttl(), "abandon", no_grant, always_yes).await?;
         match tally.verdict {
             // An acquiring request that the network has delayed may still arrive.
@@ -262,7 +270,8 @@ impl Algorithm {
         }
         let node_timeout = self.nodes.timeout_for(&self.settings.options, ttl);
         let calls = self.nodes.calls(|nodes, at| {
-            let (entry, grant) = (Arc::clone(&entry), grant.clone());
+            let entry = Arc::clone(&entry);
+            let grant = grant.clone();
             async move {
                 let id = grant.as_ref().map(|grant| grant.id);
                 let mut released = nodes[at].release(&entry, id, operation).await;

@@ -67,7 +67,8 @@ impl Batch {
         // The channel gets at most one message for each item and node.
         let (report, missing) = mpsc::unbounded_channel();
         let calls = nodes.calls(|nodes, at| {
-            let (batch, report) = (Arc::clone(self), report.clone());
+            let batch = Arc::clone(self);
+            let report = report.clone();
             async move {
                 let replies = batch.send_to(&nodes[at], at, &report).await;
                 let is_outage =

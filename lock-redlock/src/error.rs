@@ -21,7 +21,8 @@ pub(crate) fn explain<T>(
     operation: &'static str,
 ) -> Error {
     let Tally { yes, no, failures, silent, .. } = tally;
-    let (count, needed) = (nodes.len(), majority(nodes.len()));
+    let count = nodes.len();
+    let needed = majority(nodes.len());
     let answered = yes.len() + no;
     let unanswered = count.saturating_sub(answered + failures.len());
     let refusing: Vec<_> =

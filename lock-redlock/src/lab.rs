@@ -23,7 +23,8 @@ pub async fn vote(redlock: &Redlock, node: usize, claim: &Claim) -> Result<bool>
 /// Asks a node to renew its vote, and returns whether it does.
 pub async fn renew_vote(redlock: &Redlock, node: usize, claim: &Claim, ttl: Duration) -> Result<bool> {
     let Algorithm { nodes, settings, .. } = &redlock.algorithm;
-    let (entry, ttl) = (settings.entry(claim, "renew")?, settings.ttl(ttl, "renew", &claim.key)?);
+    let entry = settings.entry(claim, "renew")?;
+    let ttl = settings.ttl(ttl, "renew", &claim.key)?;
     let grant = GrantId { round: ROUND, token: None };
     let votes = nodes[node].renew(&[VoteRenewal { entry, grant, ttl, last: false }]).await;
     votes.into_iter().next().expect("each item has a result").map(|vote| vote.is_some())

@@ -60,7 +60,8 @@ impl Latency {
 /// The timeout within which `majority` nodes answer, or `None` if that many are quick or too few are up. So a slow
 /// minority delays no round.
 pub(crate) fn grown_timeout(speeds: impl Iterator<Item = Speed>, majority: usize) -> Option<Duration> {
-    let (mut quick, mut slow) = (0, Vec::new());
+    let mut quick = 0;
+    let mut slow = Vec::new();
     for speed in speeds {
         match speed {
             Speed::Quick => quick += 1,

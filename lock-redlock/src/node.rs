@@ -137,7 +137,9 @@ impl Node {
     }
 
     fn new(name: Arc<str>, source: Source) -> Self {
-        let (opened, opening, capabilities) = (OnceLock::new(), tokio::sync::Mutex::default(), OnceLock::new());
+        let opened = OnceLock::new();
+        let opening = tokio::sync::Mutex::default();
+        let capabilities = OnceLock::new();
         Self {
             name,
             source,
@@ -280,7 +282,8 @@ impl Node {
 
     async fn vote_by_script(&self, connection: &Connection, ballot: &Ballot) -> Result<Vote> {
         let Ballot { entry, round, ttl, .. } = ballot;
-        let (keys, waiting) = (entry.names.all(), entry.names.channel());
+        let keys = entry.names.all();
+        let waiting = entry.names.channel();
         let count = self.capabilities().channel.count();
         let args = [&*entry.claim, round, &ttl.millis, &entry.label, waiting, count];
         let call = Call { keys: &keys, args: &args };
@@ -296,7 +299,8 @@ impl Node {
     /// Stores `token` for a ballot that has won. Returns `None` if the node refuses.
     pub(crate) async fn mint(&self, ballot: &Ballot, token: u64) -> Result<Option<()>> {
         let Ballot { entry, round, ttl, .. } = ballot;
-        let (keys, token) = (entry.names.all(), token.to_string());
+        let keys = entry.names.all();
+        let token = token.to_string();
         let call = Call { keys: &keys, args: &[&entry.claim, &token, &ttl.fence_millis, round] };
         let (connection, asked) = self.identified().await?;
         let answer = connection.run_script("acquire", &scripts::MINT, &call).await?;
@@ -329,7 +333,9 @@ impl Node {
         remaining: Duration,
         token: Option<(FencingToken, &Ttl)>,
     ) -> Result<Option<u64>> {
-        let (keys, round, millis) = (entry.names.all(), round.to_string(), remaining.as_millis().max(1).to_string());
+        let keys = entry.names.all();
+        let round = round.to_string();
+        let millis = remaining.as_millis().max(1).to_string();
         // Without fencing, the script reads neither of these.
         let (token, fence_millis) = token.map_or((0, ""), |(token, ttl)| (token.value(), &*ttl.fence_millis));
         let args = [&*entry.claim, &round, &millis, &entry.label, &token.to_string(), fence_millis];
@@ -357,8 +363,11 @@ impl Node {
         operation: &'static str,
     ) -> Result<Option<u64>> {
         let (connection, channel) = self.publishing().await?;
-        let (claim, waiting, publish) = (&*entry.claim, channel.to_publish(entry.names.channel()), channel.publish());
-        let (keys, grant) = (entry.names.all(), grant.map(GrantId::args));
+        let claim = &*entry.claim;
+        let waiting = channel.to_publish(entry.names.channel());
+        let publish = channel.publish();
+        let keys = entry.names.all();
+        let grant = grant.map(GrantId::args);
         let call = match &grant {
             Some([won, token]) => Call { keys: &keys, args: &[claim, ANY_ROUND, waiting, publish, won, token] },
             None => Call { keys: &[&entry.names.lock], args: &[claim, ANY_ROUND, waiting, publish] },
@@ -370,7 +379,8 @@ impl Node {
     /// Deletes the claim's vote if it comes from `round` or an earlier round.
     pub(crate) async fn undo(&self, entry: &Entry, round: u64, waiters: Waiters) -> Result<Option<()>> {
         let (connection, channel) = self.publishing().await?;
-        let (claim, round) = (&*entry.claim, round.to_string());
+        let claim = &*entry.claim;
+        let round = round.to_string();
         let args: &[&str] = match waiters {
             Waiters::Wake => &[claim, &round, channel.to_publish(entry.names.channel()), channel.publish()],
             Waiters::LeaveAsleep => &[claim, &round],
@@ -382,7 +392,8 @@ impl Node {
     /// Deletes the vote if it is one of `targets`, and wakes the waiters. Returns `None` otherwise.
     pub(crate) async fn force_release(&self, names: &Names, targets: &[Target]) -> Result<Option<()>> {
         let (connection, channel) = self.publishing().await?;
-        let (waiting, publish) = (channel.to_publish(names.channel()), channel.publish());
+        let waiting = channel.to_publish(names.channel());
+        let publish = channel.publish();
         for target in targets {
             let last_round;
             let (script, args) = match target {
@@ -471,8 +482,11 @@ async fn check_permissions(connection: &Connection, prefix: &str) -> Result<Capa
     // If the key expired on a slow connection, its renewal and release would skip the commands under test.
     let ttl = Ttl::new(Duration::from_secs(10), "redlock", "connect")?.millis;
     let keys = &[&*key];
-    let (round, is_last) = ("1", "0");
-    let (no_label, no_channel, no_count) = ("", "", "");
+    let round = "1";
+    let is_last = "0";
+    let no_label = "";
+    let no_channel = "";
+    let no_count = "";
     let runs = [
         (&*scripts::ACQUIRE, Call { keys, args: &[&claim, round, &ttl, no_label, no_channel, no_count] }),
         (&*scripts::RENEW, Call { keys, args: &[&claim, &ttl, &ttl, round, is_last] }),

@@ -60,7 +60,8 @@ impl Nodes {
     where
         F: Future<Output = Result<T>> + Send + 'static,
     {
-        let (nodes, began) = (Arc::clone(&self.nodes), Instant::now());
+        let nodes = Arc::clone(&self.nodes);
+        let began = Instant::now();
         let noted = move |answer: Result<T>| {
             nodes[at].latency.record_call(answer.is_ok().then(|| began.elapsed()));
             (at, answer)
@@ -117,7 +118,8 @@ impl Nodes {
         };
         let answers = ask::gather(Moment::now().saturating_add(max_wait), &mut calls, has_majority).await;
         self.finish_in_background(calls);
-        let (mut replies, mut failures) = (Vec::new(), Vec::new());
+        let mut replies = Vec::new();
+        let mut failures = Vec::new();
         let mut silent: Vec<_> = (0..self.len()).collect();
         for (node, answer) in answers {
             silent.retain(|&silent| silent != node);
@@ -156,9 +158,11 @@ impl Nodes {
         // Unless the round was refused, waiters may have mistaken this claim for the holder, so the undo wakes them.
         let is_refused = round.lock().verdict() == Some(Verdict::Refused);
         let waiters = if is_refused { Waiters::LeaveAsleep } else { Waiters::Wake };
-        let (nodes, entry) = (Arc::clone(&self.nodes), Arc::clone(entry));
+        let nodes = Arc::clone(&self.nodes);
+        let entry = Arc::clone(entry);
         let undo = move |at: usize| -> BoxFuture<'static, ()> {
-            let (nodes, entry) = (Arc::clone(&nodes), Arc::clone(&entry));
+            let nodes = Arc::clone(&nodes);
+            let entry = Arc::clone(&entry);
             Box::pin(async move {
                 if let Err(error) = nodes[at].undo(&entry, round_number, waiters).await {
                     // Log only the kind, because the text may contain the key.
@@ -211,7 +215,9 @@ impl Nodes {
         if connected >= majority(self.len()) {
             return Ok(());
         }
-        let (verdict, yes, silent) = (Verdict::Failed, vec![(); connected], Vec::new());
+        let verdict = Verdict::Failed;
+        let yes = vec![(); connected];
+        let silent = Vec::new();
         let tally = Tally { verdict, yes, no: 0, failures, silent };
         Err(explain(&tally, self, request_limit, "redlock", "connect").with_effect(Effect::None))
     }

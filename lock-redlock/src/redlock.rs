@@ -249,7 +249,8 @@ impl Redlock {
         let names = Arc::new(settings.names(key, "force_release")?);
         let node_timeout = nodes.read_timeout(&settings.options);
         let calls = nodes.calls(|nodes, at| {
-            let (names, targets) = (Arc::clone(&names), Arc::clone(&targets));
+            let names = Arc::clone(&names);
+            let targets = Arc::clone(&targets);
             async move { nodes[at].force_release(&names, &targets).await }
         });
         let tally = nodes.ask(node_timeout, NO_DEADLINE, calls).await;

@@ -89,7 +89,8 @@ impl Restoration {
             return Calls::new();
         }
         let mut calls = self.nodes.calls(|nodes, at| {
-            let (won, entry) = (Arc::clone(won), Arc::clone(entry));
+            let won = Arc::clone(won);
+            let entry = Arc::clone(entry);
             async move { Ok(nodes[at].vote_of(&entry).await?.filter(|&round| won.votes().counts(at, round)).map(drop)) }
         });
         let timeout_at = Moment::now().saturating_add(self.node_timeout);

@@ -55,7 +55,8 @@ impl ServerMap {
 
     /// Records that a node is connected to this server, unless another node already is.
     pub(crate) fn assign(&self, node: usize, name: &Arc<str>, identity: &Arc<Identity>) -> Assignment {
-        let (mut servers, now) = (self.servers(), Moment::now());
+        let mut servers = self.servers();
+        let now = Moment::now();
         if let Some(known) = servers.get_mut(&node)
             && Arc::ptr_eq(&known.identity, identity)
         {
@@ -68,7 +69,8 @@ impl ServerMap {
             if let Some(other) = servers.values().find(|other| other.identity.is_same_as(identity)) {
                 return Assignment::Taken(Arc::clone(&other.name));
             }
-            let (name, identity) = (Arc::clone(name), Arc::clone(identity));
+            let name = Arc::clone(name);
+            let identity = Arc::clone(identity);
             servers.insert(node, Server { name, identity, seen_at: now, mark_due_at: now });
         }
         let have_run_ids = servers.values().all(|server| server.identity.has_run_id());

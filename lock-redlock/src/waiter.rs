@@ -65,7 +65,8 @@ impl Waiter<'_> {
     /// Waits for the lock. `refusals` come from the first round, or only count the waiters if the claim steps back.
     pub(crate) async fn wait(self, refusals: Refusals) -> Result<Option<Grant>> {
         let Self { algorithm, claim, ttl, entry, stop } = self;
-        let (nodes, options) = (&algorithm.nodes, &algorithm.settings.options);
+        let nodes = &algorithm.nodes;
+        let options = &algorithm.settings.options;
         if nodes.wake_up() == WakeUp::Push {
             let listeners =
                 &Listeners::new(nodes, options, nodes.timeout_for(options, ttl.given), entry.names.channel());

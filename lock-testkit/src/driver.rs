@@ -121,7 +121,8 @@ impl Client {
     }
 
     async fn acquire(&mut self, name: &str, waits: bool) -> Result<&'static str, Failure> {
-        let (key, backend) = (LockKey::new(name)?, self.locks.backend());
+        let key = LockKey::new(name)?;
+        let backend = self.locks.backend();
         let claim = self.failed.entry(name.to_owned()).or_insert_with(|| Claim::new(key, Owner::random(), self.lease));
         let granted =
             if waits { backend.acquire(claim, &Stop::new()).await } else { backend.try_acquire(claim).await }?;

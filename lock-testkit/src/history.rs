@@ -55,14 +55,16 @@
 //! let server = RedisServer::start()?;
 //! let proxy = Proxy::start(server.addr())?;
 //! let history = History::new();
-//! let (a, b) = (history.actor("a"), history.actor("b"));
+//! let a = history.actor("a");
+//! let b = history.actor("b");
 //!
 //! // Client A goes through the proxy, client B does not.
 //! let mut a_redis = redis::Client::open(server.url_at(proxy.addr()))?.get_multiplexed_async_connection().await?;
 //! let set = |ttl: &'static str| redis::cmd("SET").arg("lock").arg("x").arg("NX").arg("PX").arg(ttl).to_owned();
 //! let deadline = |ttl| Moment::now().saturating_add(Duration::from_millis(ttl));
 //!
-//! let (attempt, until) = (a.acquiring("lock"), deadline(30));
+//! let attempt = a.acquiring("lock");
+//! let until = deadline(30);
 //! set("30").exec_async(&mut a_redis).await?;
 //! let a_hold = attempt.granted(None, until);
 //! a_hold.releasing();
@@ -71,7 +73,8 @@
 //! held.seen().await;
 //!
 //! let (attempt, until) = loop {
-//!     let (attempt, until) = (b.acquiring("lock"), deadline(60_000));
+//!     let attempt = b.acquiring("lock");
+//!     let until = deadline(60_000);
 //!     match server.command::<Option<String>>(&["SET", "lock", "x", "NX", "PX", "60000"])? {
 //!         Some(_) => break (attempt, until),
 //!         None => attempt.busy(),

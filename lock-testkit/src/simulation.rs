@@ -43,7 +43,9 @@
 //!         Some(Flaw::NoDriftAllowance) => 0,
 //!     };
 //!
-//!     let (mut report, mut holds, mut free_at) = (Report::default(), Vec::new(), 0);
+//!     let mut report = Report::default();
+//!     let mut holds = Vec::new();
+//!     let mut free_at = 0;
 //!     for holder in 0..5 {
 //!         let own = Clock::new(rate(&mut rng, apart, -1));
 //!         let sent_at = free_at;
@@ -172,7 +174,9 @@ impl<F: Copy + Debug + Send + Sync> Simulation<F> {
 
     /// Runs seeds on all processors until one has a fault. Returns the lowest such seed, and the number of holds.
     fn first_faulty(&self, seeds: u64, flaw: Option<F>) -> (Option<u64>, usize) {
-        let (next, holds, lowest) = (AtomicU64::new(0), AtomicUsize::new(0), Mutex::new(None::<u64>));
+        let next = AtomicU64::new(0);
+        let holds = AtomicUsize::new(0);
+        let lowest = Mutex::new(None::<u64>);
         let faulty = || lowest.lock().unwrap_or_else(PoisonError::into_inner);
         let work = || {
             // Every seed that was taken is run to its end, so that no lower faulty seed is missed.

@@ -236,7 +236,8 @@ impl QueueEntry {
         let confirmed = OptionFuture::from(recent.is_none().then(|| call.confirm()));
         // Read our node last. In the other order, both nodes could be deleted between the reads, and we would take the
         // lock without a node.
-        let (writer, own) = (call.client().check_stat(writer), call.client().check_stat(&self.path));
+        let writer = call.client().check_stat(writer);
+        let own = call.client().check_stat(&self.path);
         let (confirmed, writer, own) = call.replies(async { tokio::join!(confirmed, writer, own) }).await?;
         confirmed.map(|confirmed| call.check(confirmed)).transpose()?;
         let writer = call.check(writer)?;

@@ -198,7 +198,8 @@ impl Sessions {
     async fn join_ensemble(&self, options: &ZooKeeperOptions) -> Result<Arc<Session>, Failure> {
         let mut refused = Vec::new();
         loop {
-            let (requested_at, digest_count) = (Moment::now(), self.logins().digests().len());
+            let requested_at = Moment::now();
+            let digest_count = self.logins().digests().len();
             let client = tokio::select! {
                 biased;
                 client = self.connect(&refused, options.connect_limit) => client?,

@@ -486,7 +486,8 @@ fn with_port(address: &str, scheme: Scheme) -> Result<String, String> {
     // The colons of an IPv6 address do not separate a port.
     let after_address = address.rfind(']').unwrap_or(0);
     let colon = address[after_address..].find(':').map_or(address.len(), |at| after_address + at);
-    let (host, port) = (input::clean(&address[..colon]), input::clean(address.get(colon + 1..).unwrap_or_default()));
+    let host = input::clean(&address[..colon]);
+    let port = input::clean(address.get(colon + 1..).unwrap_or_default());
     if host.is_empty() || host.starts_with(':') {
         return refuse("has no host, or an empty one in its list; write HOST or HOST:PORT");
     }

@@ -25,7 +25,8 @@ pub(super) async fn retry<T>(is_standby: bool, acquire: impl AsyncFn(Option<Dura
     loop {
         match acquire(None).await {
             Err(error) if is_worth_retrying(&error, counts_as_having_worked) => {
-                let (problem, longest) = (for_users(&error), format_duration(LONGEST_OUTAGE));
+                let problem = for_users(&error);
+                let longest = format_duration(LONGEST_OUTAGE);
                 let message = format!("{problem}; waiting for the store, and trying again for at least {longest}");
                 // A refusal may last until somebody acts, and there is no leader meanwhile.
                 if is_standby && !error.is_temporary() {

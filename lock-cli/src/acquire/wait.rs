@@ -69,7 +69,8 @@ impl<'a> Wait<'a> {
         let is_standby = matches!(who, Waiter::Standby);
         // Readers and permits are served in order, so they stay connected to keep their places.
         let may_poll = client.may_disconnect() && locks[0].mode.is_exclusive() && !is_standby;
-        let (wake_up, keep) = (client.locks.backend().guarantees().wake_up, schedule.map(|schedule| schedule.keep));
+        let wake_up = client.locks.backend().guarantees().wake_up;
+        let keep = schedule.map(|schedule| schedule.keep);
         let policy = may_poll.then(|| PollPolicy::new(wake_up, keep, max_wait).until(latest_start));
         let keys = locks.iter().map(|lock| lock.key.clone()).collect();
         let report = Report::new(keys, client.label(), client.has_min_replicas());
@@ -78,7 +79,8 @@ impl<'a> Wait<'a> {
 
     /// Waits until it has the locks, or no longer needs them. Cancel safe.
     pub(super) async fn run(&mut self, client: &mut Client) -> Result<Ending> {
-        let (start, mut max_wait) = (Moment::now(), self.max_wait);
+        let start = Moment::now();
+        let mut max_wait = self.max_wait;
         loop {
             let next = tokio::select! {
                 biased;
@@ -97,7 +99,8 @@ impl<'a> Wait<'a> {
     /// Runs alongside an acquisition, and returns when the waiter should poll or skip its run instead. It ignores
     /// errors of the store, because the acquisition reports them.
     async fn watch(&mut self, client: &Client) -> Next {
-        let (backend, first_key) = (&**client.locks.backend(), self.first_key());
+        let backend = &**client.locks.backend();
+        let first_key = self.first_key();
         sleep(FIRST_CHECK).await;
         loop {
             if let Ok(true) = self.is_recorded(backend).await {

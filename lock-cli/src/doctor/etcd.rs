@@ -26,7 +26,8 @@ pub(super) const STRATEGIES: &[Strategy] = &[Strategy {
 pub(super) async fn check(endpoints: &[String], options: &EtcdOptions) -> Vec<Finding> {
     let asked = join_all(endpoints.iter().map(|endpoint| Member::connect(endpoint, options))).await;
     let mut clusters: BTreeMap<u64, Vec<Member>> = BTreeMap::new();
-    let (mut findings, mut refusing) = (Vec::new(), Vec::new());
+    let mut findings = Vec::new();
+    let mut refusing = Vec::new();
     for (endpoint, member) in endpoints.iter().zip(asked) {
         match member {
             Ok(member) => clusters.entry(member.cluster_id()).or_default().push(member),

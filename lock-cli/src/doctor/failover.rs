@@ -48,7 +48,8 @@ impl Failover {
 
     /// The finding if the store reports its settings, which `found` describes.
     pub(super) fn finding(self, found: String) -> Finding {
-        let (outage, ttl) = (seconds(self.outage), seconds(self.ttl()));
+        let outage = seconds(self.outage);
+        let ttl = seconds(self.ttl());
         let takes = format!("replacing a silent server takes about {outage}s");
         if self.ttl() <= self.default_ttl {
             let meaning = format!("{takes}, which `hasp run` survives by default, and with --ttl {ttl}s or more");

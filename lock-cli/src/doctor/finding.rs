@@ -43,7 +43,8 @@ pub(super) enum Level {
 
 impl Finding {
     pub(super) fn ok(check: &'static str, found: impl Into<String>, meaning: impl Into<String>) -> Self {
-        let (found, meaning) = (found.into(), meaning.into());
+        let found = found.into();
+        let meaning = meaning.into();
         Self { level: Level::Ok, check, found, servers: Vec::new(), meaning, fix: None, checked: true, unless: None }
     }
 
@@ -161,7 +162,8 @@ impl Report {
             };
             let at = if servers.is_empty() { String::new() } else { format!(" ({})", servers.join(", ")) };
             let fix = fix.as_ref().map_or_default(|fix| format!("; {fix}"));
-            let (found, meaning) = (printable(&format!("{found}{at}")), printable(&format!("{meaning}{fix}")));
+            let found = printable(&format!("{found}{at}"));
+            let meaning = printable(&format!("{meaning}{fix}"));
             findings.add_row([level, check, &found, &meaning]);
         }
         let mut guarantees = table(["STRATEGY", "GUARANTEE HERE"]);

@@ -39,7 +39,8 @@ pub(super) fn check(named: Option<&Path>, is_open: bool) -> Vec<Finding> {
 }
 
 fn persistence(directory: &Path, found: String) -> io::Result<Finding> {
-    let (real, file_system) = (directory.canonicalize()?, statfs(directory)?.filesystem_type());
+    let real = directory.canonicalize()?;
+    let file_system = statfs(directory)?.filesystem_type();
     let on_disk = "use a directory on a disk, such as one below /var/lib";
     let (meaning, fix) = if file_system == TMPFS_MAGIC {
         ("this directory is in memory (tmpfs), so a reboot deletes its locks and its records of runs", on_disk)

@@ -32,7 +32,8 @@ pub(super) const STRATEGIES: &[Strategy] = &[Strategy {
 }];
 
 pub(super) async fn check(store: &ZooKeeper, connect_limit: Duration) -> Vec<Finding> {
-    let (hosts, mut answers) = (&store.hosts, Vec::new());
+    let hosts = &store.hosts;
+    let mut answers = Vec::new();
     let options = store.options.clone().with_connect_limit(connect_limit);
     let states = join_all(hosts.iter().map(|host| state(host, &options)));
     let (states, mut findings) = tokio::join!(states, ensembles::check(store));

@@ -72,7 +72,9 @@ fn parent(stat: &str) -> Option<Pid> {
     // The name is in parentheses, and may contain spaces and parentheses.
     let (_, after_name) = stat.rsplit_once(')')?;
     let fields: Vec<_> = after_name.split_whitespace().collect();
-    let (state, parent, threads) = (fields.get(STATE)?, fields.get(PARENT)?, fields.get(THREADS)?);
+    let state = fields.get(STATE)?;
+    let parent = fields.get(PARENT)?;
+    let threads = fields.get(THREADS)?;
     // If only the first thread has ended, the others run on.
     let has_ended = *state == ZOMBIE && *threads == "1";
     if has_ended { None } else { parent.parse().ok().map(Pid::from_raw) }

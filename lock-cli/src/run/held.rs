@@ -79,7 +79,8 @@ impl Held {
     /// does not count as lost, because the command has ended.
     pub(super) async fn release(self, delay: Duration, kept_here: bool, limit: Duration) -> Found {
         let releases = self.set.into_guards().into_iter().map(async |guard| {
-            let (key, deadline) = (guard.key().clone(), guard.deadline());
+            let key = guard.key().clone();
+            let deadline = guard.deadline();
             // A renewal may have found the loss while the run was being recorded, which can last until the deadline.
             let is_reported_lost = !guard.is_held() && guard.lost().await == LossReason::NotHeld;
             if is_reported_lost {

@@ -26,7 +26,8 @@ pub(crate) struct ObserveOptions {
 }
 
 pub(super) fn run(options: &ObserveOptions) -> io::Result<u8> {
-    let (supervisor, command) = (Pid::from_raw(options.supervisor), getpgrp());
+    let supervisor = Pid::from_raw(options.supervisor);
+    let command = getpgrp();
     SigSet::all().thread_block()?;
     let observed = INTERRUPTING.into_iter().filter(|signal| !is_ignored(*signal));
     let signals = Signals::of(observed.chain([PROCEED, SUPERVISOR_DIED]))?;

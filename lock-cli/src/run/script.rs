@@ -67,7 +67,8 @@ fn not_found(program: &OsStr) -> String {
 
 /// Warns of a script that starts, but fails with a puzzling message of `env` or of a shell.
 pub(super) fn check(program: &OsStr) {
-    let (name, line) = (program.display(), first_line(program).unwrap_or_default());
+    let name = program.display();
+    let line = first_line(program).unwrap_or_default();
     if line.starts_with("\u{feff}#!") {
         tracing::warn!(
             name: NO_DANGER,

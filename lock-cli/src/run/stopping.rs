@@ -48,7 +48,8 @@ impl StopTimes {
 
 /// Explains why the command has to stop. `loss` is `None` if the lock is still held.
 pub(super) fn reason(loss: Option<LossReason>, guard: &LockGuard, max_hold: Option<Duration>) -> String {
-    let (held_for, rest) = (Moment::now().saturating_duration_since(guard.grant().sent_at), guard.remaining());
+    let held_for = Moment::now().saturating_duration_since(guard.grant().sent_at);
+    let rest = guard.remaining();
     let error = guard.watch().renewal_error();
     match (loss, max_hold) {
         (Some(LossReason::MaxHold), Some(limit)) => format!("--max-hold {} is over", format_duration(limit)),

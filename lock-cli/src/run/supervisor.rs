@@ -76,7 +76,8 @@ pub(super) fn run(options: Options, store: Store, launcher: &str) -> Result<u8, 
 fn inherit(launcher: &str) -> io::Result<(File, Pid)> {
     let invalid = || io::Error::new(ErrorKind::InvalidInput, format!("{LAUNCHER} is set to `{launcher}`"));
     let (pipe, pid) = launcher.split_once(' ').ok_or_else(invalid)?;
-    let (pipe, pid) = (pipe.parse::<RawFd>().map_err(|_| invalid())?, pid.parse().map_err(|_| invalid())?);
+    let pipe = pipe.parse::<RawFd>().map_err(|_| invalid())?;
+    let pid = pid.parse().map_err(|_| invalid())?;
     // The command must not inherit the pipe. Reopening it sets close-on-exec.
     let passed_on = File::open(format!("/proc/self/fd/{pipe}"))?;
     close(pipe)?;
@@ -113,7 +114,8 @@ enum Outcome {
 
 impl Supervisor {
     async fn run(mut self) -> Result<u8, Failure> {
-        let (mut store, options) = (self.store.clone(), self.options.clone());
+        let mut store = self.store.clone();
+        let options = self.options.clone();
         let (backend, waited) = match self.interruptible(connect(&mut store, &options)).await {
             Ok(connected) => connected?,
             Err(exit) => return Ok(exit.code()),
@@ -133,7 +135,9 @@ impl Supervisor {
     }
 
     async fn run_under_lock(&mut self, client: &mut Client) -> Result<u8, Failure> {
-        let (acquire, key, keys) = (self.options.acquire.clone(), self.options.key.clone(), self.options.keys());
+        let acquire = self.options.acquire.clone();
+        let key = self.options.key.clone();
+        let keys = self.options.keys();
         let record = self.options.once.record(&client.locks, &key, acquire.waited)?;
         let waiter = if self.options.restart { Waiter::Standby } else { Waiter::Ordinary };
         let mut is_repeated = false;
@@ -260,14 +264,16 @@ impl Supervisor {
 
     /// Waits for the end of the work, and stops it when a lock is about to be lost.
     async fn supervise(&mut self, held: &Held, command: StartedCommand) -> Outcome {
-        let (max_hold, only_warns) = (self.options.acquire.max_hold, self.options.on_lost == OnLost::Warn);
+        let max_hold = self.options.acquire.max_hold;
+        let only_warns = self.options.on_lost == OnLost::Warn;
         let times = StopTimes::new(held.ttl(max_hold), self.options.grace);
         let mut is_lost = false;
         let has_to_stop = async {
             let guard = held.expires_within(if only_warns { Duration::ZERO } else { times.grace }).await;
             is_lost = true;
             let loss = if guard.is_held() { None } else { Some(guard.lost().await) };
-            let (key, reason) = (guard.key(), reason(loss, guard, max_hold));
+            let key = guard.key();
+            let reason = reason(loss, guard, max_hold);
             if only_warns {
                 tracing::error!("the lock `{key}` is lost: {reason}; the command keeps running without it");
                 return std::future::pending().await;

@@ -67,7 +67,8 @@ async fn refresh_table(mut reader: Reader, first: Vec<LockState>, are_named: boo
 }
 
 async fn print_changes(mut reader: Reader, first: Vec<LockState>, json: bool) -> Result<!, Failure> {
-    let (mut reading, mut last_problem) = (Reading::Locks(first), None);
+    let mut reading = Reading::Locks(first);
+    let mut last_problem = None;
     let mut before = HashMap::new();
     loop {
         match reading {

@@ -32,7 +32,8 @@ fn about_login(store: &Store, error: &Error) -> Option<String> {
         "the URL has no password, so write :PASSWORD@HOST with the colon or USER:PASSWORD@HOST, or use --password-file"
             .to_owned()
     } else if store.urls.iter().all(|url| !url.password.is_empty()) {
-        let (url, password) = (&store.sources.url, &store.sources.password);
+        let url = &store.sources.url;
+        let password = &store.sources.password;
         let extras = store.clean_login().map_or_default(|clean| format!(" ({})", clean.extras));
         let other = if store.scheme() == Scheme::RedisSentinel { ", or ?sentinel-password" } else { "" };
         format!("check the user in {url}, and the password in {password}{extras}{other}")

@@ -23,7 +23,8 @@ pub(super) fn check() -> Result<(), Failure> {
     let Some((variable, path)) = files.find(|(_, path)| size(path).is_ok_and(|size| size > LIMIT)) else {
         return Ok(());
     };
-    let (path, limit) = (path.display(), LIMIT >> 20);
+    let path = path.display();
+    let limit = LIMIT >> 20;
     Err(Failure::usage(format!(
         "cannot read CA certificates from {path}: it is larger than {limit} MiB; correct {variable}"
     )))

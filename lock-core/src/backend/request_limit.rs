@@ -67,7 +67,9 @@ impl RequestLimit {
     /// Creates a timeout that starts at `usual`. `may_grow` should be false if the user has set the timeout.
     #[must_use]
     pub fn new(usual: Duration, may_grow: bool) -> Self {
-        let (has_grown, growth, awaited) = Default::default();
+        let has_grown = AtomicBool::new(false);
+        let growth = Mutex::default();
+        let awaited = Mutex::default();
         Self(Arc::new(State { usual, may_grow, has_grown, growth, awaited }))
     }
 
@@ -135,7 +137,8 @@ impl RequestLimit {
         if !self.0.may_grow || waited >= MAX_TIMEOUT || awaited.len() >= MAX_AWAITED {
             return;
         }
-        let (state, since) = (Arc::downgrade(&self.0), Instant::now());
+        let state = Arc::downgrade(&self.0);
+        let since = Instant::now();
         awaited.spawn(async move {
             if timeout(MAX_TIMEOUT.saturating_sub(waited), is_answered).await == Ok(true)
                 && let Some(state) = state.upgrade()

@@ -90,7 +90,8 @@ impl<F: Future> Future for Timeout<F> {
         }
         // The timer is `unconstrained`, because `future` may have used up the task's cooperative budget.
         while pin!(unconstrained(this.timer.as_mut())).poll(context).is_ready() {
-            let (now, due) = (Instant::now(), this.timer.deadline());
+            let now = Instant::now();
+            let due = this.timer.deadline();
             if *this.is_extended || now <= due {
                 return Poll::Ready(Err(Elapsed));
             }

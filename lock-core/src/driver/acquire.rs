@@ -227,7 +227,9 @@ impl<'a> Acquisition<'a> {
 
     /// Runs one waiting call of the backend, within the timeouts.
     async fn wait_once(&mut self, timeouts: Timeouts) -> Result<Grant> {
-        let (backend, claim, stop) = (Arc::clone(&self.driver.backend), self.claim.clone(), self.stop.clone());
+        let backend = Arc::clone(&self.driver.backend);
+        let claim = self.claim.clone();
+        let stop = self.stop.clone();
         let step_back = stop.notes().step_back.take_if(|step_back| !step_back.has_messages);
         self.call = Some(Call::new(async move {
             if let Some(step_back) = step_back {
@@ -238,7 +240,8 @@ impl<'a> Acquisition<'a> {
             }
             backend.acquire(&claim, &stop).await
         }));
-        let (driver, mut waiting) = (self.driver, false);
+        let driver = self.driver;
+        let mut waiting = false;
         loop {
             let outage = if timeouts.are_set() && !waiting { self.entry().outage() } else { None };
             let call = self.call.as_mut().expect("the call is removed only after it has ended");
@@ -295,7 +298,8 @@ impl<'a> Acquisition<'a> {
 
     /// Calls the backend's `try_acquire` once.
     async fn ask(&mut self) -> Result<Option<Grant>> {
-        let (backend, claim) = (Arc::clone(&self.driver.backend), self.claim.clone());
+        let backend = Arc::clone(&self.driver.backend);
+        let claim = self.claim.clone();
         let answer = self.call.insert(Call::new(async move { backend.try_acquire(&claim).await })).await;
         self.call = None;
         match &answer {
@@ -482,7 +486,8 @@ async fn finish(
 
 /// Refuses what this backend does not support, before the caller queues or sends a request.
 fn check(driver: &Driver, request: &LockRequest<'_>, operation: &'static str) -> Result<()> {
-    let (name, guarantees) = (driver.backend.name(), driver.guarantees());
+    let name = driver.backend.name();
+    let guarantees = driver.guarantees();
     lease::check_ttl(request.lease.ttl(), guarantees.min_ttl, name, operation)
         .and_then(|()| options::check(&driver.options, name, operation))
         .and_then(|()| request.mode.check(&*driver.backend, operation))

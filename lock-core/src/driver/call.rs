@@ -30,7 +30,8 @@ impl<T: Send + 'static> Call<T> {
         // A timer panics if it is polled after the end of its runtime. But a runtime drops its tasks before it stops
         // its timers, so a task there can drop the call in time.
         let (call, taker) = Takeable::new(self.future);
-        let (mut task, drops_call) = (JoinSet::new(), DropsCall(taker));
+        let mut task = JoinSet::new();
+        let drops_call = DropsCall(taker);
         let until_the_end = async move {
             let _drops_call = drops_call;
             pending::<()>().await;

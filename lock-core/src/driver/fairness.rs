@@ -161,7 +161,8 @@ impl Fairness {
         let now = Moment::now();
         let mut state = self.state(now);
         let last = state.contests.remove(&grant.claim.key);
-        let (last, wanted_at) = (last.as_ref(), demand.since);
+        let last = last.as_ref();
+        let wanted_at = demand.since;
         let (waiters, waiters_seen_at) = match (reported, last) {
             (Some(waiters), _) => (waiters, now),
             (None, Some(last)) if now < last.waiters_seen_at.saturating_add(WAITERS_REMEMBERED) => {

@@ -81,8 +81,11 @@ impl HeldLease {
             bucket: None,
             releases: 0,
         };
-        let (id, had_turn, report) = (driver.new_id(), entry.has_turn(), Arc::downgrade(&driver.report));
-        let (state, changed) = (Mutex::new(state), Notify::new());
+        let id = driver.new_id();
+        let had_turn = entry.has_turn();
+        let report = Arc::downgrade(&driver.report);
+        let state = Mutex::new(state);
+        let changed = Notify::new();
         let held = Arc::new(Self { id, grant, demand, granted_at, uncertain, had_turn, state, changed, report });
         entry.hold(&held);
         held
@@ -347,7 +350,9 @@ impl HeldLease {
     fn at<T>(&self, now: Moment, change: impl FnOnce(&mut HeldState) -> T) -> T {
         let signalled = self.grant.loss.as_ref().is_some_and(LossSignal::is_fired);
         let mut state = self.state();
-        let (phase, deadline, was_renewing) = (state.lease.phase(), state.lease.deadline(), state.lease.is_renewing());
+        let phase = state.lease.phase();
+        let deadline = state.lease.deadline();
+        let was_renewing = state.lease.is_renewing();
         if signalled {
             state.lease.apply(Event::Lose(LossReason::NotHeld));
         } else {

@@ -190,14 +190,17 @@ impl KeeperTask {
             calls.push(renew(together));
         }
         for DueRelease { id, pending, permit } in work.pending_releases {
-            let (attempt, driver) = (self.attempt(id), Arc::clone(driver));
+            let attempt = self.attempt(id);
+            let driver = Arc::clone(driver);
             calls.push(Box::pin(async move {
                 let _permit = permit;
                 attempt.end(pending.send(&driver).await);
             }));
         }
         for (id, call) in work.orphaned_calls {
-            let (attempt, driver, releases) = (self.attempt(id), Arc::clone(driver), Arc::clone(&self.releases));
+            let attempt = self.attempt(id);
+            let driver = Arc::clone(driver);
+            let releases = Arc::clone(&self.releases);
             calls.push(Box::pin(async move {
                 let Some(pending) = call.await else { return attempt.end(None) };
                 let _permit = releases.acquire().await;
@@ -307,7 +310,8 @@ impl RenewalBatch {
     /// Handles the answers, which are in the order of the leases. Missing answers are errors.
     fn end(&mut self, mut answers: Vec<Result<Renewal>>) {
         let driver = Arc::clone(&self.driver);
-        let (now, _blocks_shutdown) = (Moment::now(), InFlight::of(&driver));
+        let now = Moment::now();
+        let _blocks_shutdown = InFlight::of(&driver);
         answers.resize_with(self.leases.len(), || Err(unanswered(&driver)));
         let mut ended = Vec::with_capacity(self.leases.len());
         while let Some((RenewingLease { held, id, .. }, answer)) = self.leases.pop().zip(answers.pop()) {

@@ -92,7 +92,8 @@ impl PlannedEnd {
 
     /// The end after `delay`, if the store can keep a lock for that time.
     pub(crate) fn after(delay: Duration, guarantees: &Guarantees, now: Moment) -> Option<Self> {
-        let (at, min_ttl) = (now.saturating_add(delay), guarantees.min_ttl);
+        let at = now.saturating_add(delay);
+        let min_ttl = guarantees.min_ttl;
         (guarantees.outlives_client && delay >= min_ttl).then_some(Self { at, min_ttl })
     }
 
@@ -380,7 +381,8 @@ impl LeaseState {
 
     /// Handles the answer to a renewal.
     pub(crate) fn end_renewal(&mut self, id: RenewalId, answer: &Result<Renewal>, now: Moment) -> EndedRenewal {
-        let (is_held, ttl) = (self.phase.loss().is_none(), self.ttl);
+        let is_held = self.phase.loss().is_none();
+        let ttl = self.ttl;
         let margin = is_held.then(|| self.margin(now));
         // False for the renewal of a keeper that was replaced.
         let is_current = self.is_renewed_by(id);
@@ -437,7 +439,8 @@ impl LeaseState {
         if !self.renewing {
             return;
         }
-        let (ttl, id) = (self.ttl_in_flight(), RenewalId(self.renewals));
+        let ttl = self.ttl_in_flight();
+        let id = RenewalId(self.renewals);
         self.renewing = false;
         self.note_sent(ttl, now);
         self.send_extensions_again(id);

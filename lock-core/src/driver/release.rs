@@ -57,11 +57,13 @@ impl ReleaseCall<'_> {
     /// when the release began, and the earlier request can have freed it. A plain release assumes this before the
     /// deadline, and a delayed release after the planned end, if the lease itself lasted until then.
     async fn run(&mut self, was_held: bool, retry_for: Duration) -> Result<Release> {
-        let (deadline, planned_end) = (self.held.deadline(), self.held.planned_end());
+        let deadline = self.held.deadline();
+        let planned_end = self.held.planned_end();
         let may_have_freed_it = |now| planned_end.map_or(now < deadline, |end| end.at <= deadline.min(now));
         let mut backoff = Backoff::of_outage();
         let mut give_up_at = None;
-        let (mut may_be_done, mut is_hurried) = (false, false);
+        let mut may_be_done = false;
+        let mut is_hurried = false;
         loop {
             let error = match self.release_once().await {
                 Ok(Release::NotHeld) if was_held && may_be_done && may_have_freed_it(Moment::now()) => {
@@ -94,7 +96,8 @@ impl ReleaseCall<'_> {
     }
 
     async fn release_once(&mut self) -> Result<Release> {
-        let (driver, held) = (Arc::clone(self.driver), Arc::clone(self.held));
+        let driver = Arc::clone(self.driver);
+        let held = Arc::clone(self.held);
         let call = async move {
             if held.is_renewing() {
                 Box::pin(await_renewal(&driver, &held)).await;
@@ -112,7 +115,8 @@ impl Drop for ReleaseCall<'_> {
         if self.is_over {
             return;
         }
-        let (held, pending) = (Arc::clone(self.held), PendingRelease::of_lease(self.held));
+        let held = Arc::clone(self.held);
+        let pending = PendingRelease::of_lease(self.held);
         match self.call.take() {
             Some(call) => {
                 let driver = Arc::clone(self.driver);

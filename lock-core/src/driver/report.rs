@@ -43,7 +43,8 @@ impl Reporter {
 
     /// Reports a task that has long waited for a lock which it has acquired itself.
     pub(super) fn waits_for_itself(&self, key: &LockKey) {
-        let (key, backend) = (self.key(key), self.backend.name());
+        let key = self.key(key);
+        let backend = self.backend.name();
         tracing::warn!(
             %key,
             backend,
@@ -80,18 +81,21 @@ impl Reporter {
 
     /// Reports a lock that a shutdown cannot release, because its caller also runs the body.
     pub(super) fn kept_for_caller(&self, key: &LockKey) {
-        let (key, backend) = (self.key(key), self.backend.name());
+        let key = self.key(key);
+        let backend = self.backend.name();
         tracing::warn!(%key, backend, "the caller of the shutdown still has work under a lock; it is released later");
     }
 
     pub(crate) fn waits_for_job(&self, key: &LockKey) {
-        let (key, backend) = (self.key(key), self.backend.name());
+        let key = self.key(key);
+        let backend = self.backend.name();
         tracing::warn!(%key, backend, "blocking work has not returned; an election or a run waits for it");
     }
 
     /// Reports an ordinary lock with the key of a record.
     pub(crate) fn names_record(&self, key: &LockKey) {
-        let (key, backend) = (self.key(key), self.backend.name());
+        let key = self.key(key);
+        let backend = self.backend.name();
         tracing::warn!(%key, backend, "a lock has the key of a record; that run is skipped while the lock is held");
     }
 
@@ -127,7 +131,8 @@ impl Reporter {
     /// Reports that `run` returns before the store has confirmed the release.
     pub(crate) fn release_unconfirmed(&self, key: &LockKey, error: Option<&Error>) {
         let error = error.map(|error| display(self.error(key, error)));
-        let (key, backend) = (self.key(key), self.backend.name());
+        let key = self.key(key);
+        let backend = self.backend.name();
         tracing::warn!(%key, backend, error, "the release is not confirmed yet; the keeper repeats it");
     }
 
@@ -144,7 +149,9 @@ impl Reporter {
 
     /// Reports the beginning of an outage that a candidate waits out.
     pub(crate) fn election_interrupted(&self, key: &LockKey, error: &Error) {
-        let (error, key, backend) = (self.error(key, error), self.key(key), self.backend.name());
+        let error = self.error(key, error);
+        let key = self.key(key);
+        let backend = self.backend.name();
         tracing::warn!(%key, backend, %error, "the store is unavailable; the candidate keeps trying");
     }
 
@@ -153,12 +160,16 @@ impl Reporter {
     }
 
     pub(crate) fn election_failed(&self, key: &LockKey, error: &Error) {
-        let (error, key, backend) = (self.error(key, error), self.key(key), self.backend.name());
+        let error = self.error(key, error);
+        let key = self.key(key);
+        let backend = self.backend.name();
         tracing::error!(%key, backend, %error, "the election has ended; this process is no longer a candidate");
     }
 
     pub(super) fn waiter_refused(&self, key: &LockKey, error: &Error) {
-        let (error, key, backend) = (self.error(key, error), self.key(key), self.backend.name());
+        let error = self.error(key, error);
+        let key = self.key(key);
+        let backend = self.backend.name();
         tracing::warn!(
             name: NO_DANGER, target: REFUSAL_TARGET, %key, backend, %error,
             "the store now refuses a waiter's request; the waiter keeps trying"
@@ -167,7 +178,9 @@ impl Reporter {
 
     /// Reports a job that has succeeded, and whose record is not confirmed.
     pub(crate) fn run_unrecorded(&self, key: &LockKey, error: &Error) {
-        let (error, key, backend) = (self.error(key, error), self.key(key), self.backend.name());
+        let error = self.error(key, error);
+        let key = self.key(key);
+        let backend = self.backend.name();
         tracing::warn!(%key, backend, %error, "a run is done, but not recorded; it may run again");
     }
 

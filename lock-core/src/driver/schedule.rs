@@ -101,7 +101,8 @@ impl Schedule {
     /// If these leases are a whole bucket, and are due together again, returns the bucket and the time.
     fn common_place(&self, leases: &[Arc<HeldLease>], now: Moment) -> Option<(NonZeroU32, Moment)> {
         let first = leases.first()?.tracked(now)?;
-        let (number, due) = (first.bucket, first.due?);
+        let number = first.bucket;
+        let due = first.due?;
         let is_whole = self.buckets[index(number)].leases.len() == leases.len();
         (is_whole && leases.iter().all(|held| held.tracked(now) == Some(first))).then_some((number, due))
     }

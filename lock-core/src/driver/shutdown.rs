@@ -80,7 +80,8 @@ impl<'a> Shutdown<'a> {
 
     /// Waits for at most the grace until all work has stopped. Its guards then release the locks.
     async fn await_work(&self) -> Result<()> {
-        let (driver, grace) = (self.driver, self.driver.options.grace);
+        let driver = self.driver;
+        let grace = self.driver.options.grace;
         let caller = Some(Worker::current());
         for held in self.still_at_work(|worker| worker == caller, OWN_BODY_TIMEOUT).await {
             driver.report.kept_for_caller(&held.grant.claim.key);
@@ -126,8 +127,10 @@ impl<'a> Shutdown<'a> {
     async fn drain(&self) -> Result<()> {
         let driver = self.driver;
         let answer_timeout = driver.request_limit().saturating_mul(2).max(STALL_TIMEOUT);
-        let (mut fewest_left, mut progress) = (usize::MAX, 0);
-        let (mut give_up_at, mut give_up_at_latest) = (Moment::now(), Moment::now());
+        let mut fewest_left = usize::MAX;
+        let mut progress = 0;
+        let mut give_up_at = Moment::now();
+        let mut give_up_at_latest = Moment::now();
         loop {
             let mut settled = pin!(driver.settled.notified());
             settled.as_mut().enable();

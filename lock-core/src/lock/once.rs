@@ -57,7 +57,8 @@ impl Once {
             let message = "several holders of a shared lock or a semaphore could run the job; use an exclusive lock";
             return Err(job.handle.driver.error(ErrorKind::Unsupported, "once", message).with_key(&job.key));
         }
-        let (key, most) = (&job.key, LockKey::MAX_BYTES - SEPARATOR.len());
+        let key = &job.key;
+        let most = LockKey::MAX_BYTES - SEPARATOR.len();
         let bytes = key.as_str().len() + id.len();
         let problem = if id.trim().is_empty() {
             "the id of the run is empty; use the time for which it is scheduled, such as `2026-12-01`".to_owned()
@@ -275,7 +276,8 @@ impl Once {
     }
 
     fn check_keep(&self) -> Result<()> {
-        let (keep, least) = (self.keep, self.driver().guarantees().min_ttl.max(Duration::from_millis(1)));
+        let keep = self.keep;
+        let least = self.driver().guarantees().min_ttl.max(Duration::from_millis(1));
         if (least..=Lease::MAX_TTL).contains(&keep) {
             return Ok(());
         }

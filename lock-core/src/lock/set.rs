@@ -212,7 +212,8 @@ impl LockSet {
         // If the other locks have left too little time for an answer, the store is not at fault.
         let is_too_short = left < driver.guarantees().request_limit.min(limit.length / 2);
         let timed_out = || {
-            let (count, length) = (self.locks.len(), limit.length);
+            let count = self.locks.len();
+            let length = limit.length;
             let message = format!("the {count} locks were not free within {length:?}; try again later or wait longer");
             driver.error(ErrorKind::TimedOut, "acquire", message).with_key(&lock.key)
         };

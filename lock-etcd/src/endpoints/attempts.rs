@@ -37,7 +37,9 @@ impl Attempts {
     where
         F: Future<Output = Result<(), Failure>> + Send + 'static,
     {
-        let (Timeouts { request, connect }, turn, rounds) = (self.timeouts, Arc::clone(&self.turn), self.round.clone());
+        let Timeouts { request, connect } = self.timeouts;
+        let turn = Arc::clone(&self.turn);
+        let rounds = self.round.clone();
         let (mut caller, outcome) = oneshot::channel();
         let mut current = rounds.subscribe();
         let attempting = async move {

@@ -50,7 +50,8 @@ impl EndpointClient {
     pub(crate) fn provided(client: Client, cluster: &Arc<Cluster>, timeouts: Timeouts) -> Self {
         let membership = Membership::new(cluster, PROVIDED.into());
         // We can neither replace this client nor give it another login.
-        let (replaced, secrets) = (None, None);
+        let replaced = None;
+        let secrets = None;
         let parts = ClientParts::new(Connection::of(client, &membership, replaced), secrets, timeouts);
         Self { membership, source: Source::Provided(parts), timeouts }
     }

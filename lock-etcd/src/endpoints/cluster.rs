@@ -95,7 +95,8 @@ impl Membership {
             return Ok(());
         }
         if !was_refused {
-            let (found, expected) = (format!("{found:x}"), format!("{expected:x}"));
+            let found = format!("{found:x}");
+            let expected = format!("{expected:x}");
             tracing::warn!(endpoint, found, expected, "an endpoint leads to another etcd cluster and is refused");
         }
         Err(Failure::OtherCluster { found, expected })

@@ -35,7 +35,9 @@ pub(crate) struct Connection {
 
 impl Connection {
     pub(crate) fn of(client: Client, membership: &Arc<Membership>, replaced: Option<LossSignal>) -> Self {
-        let (kv, lease, watch) = (client.kv_client(), client.lease_client(), client.watch_client());
+        let kv = client.kv_client();
+        let lease = client.lease_client();
+        let watch = client.watch_client();
         Self {
             client,
             // The keys of a large group exceed the library's limit of 4 MB.

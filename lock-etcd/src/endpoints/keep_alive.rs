@@ -78,7 +78,8 @@ async fn send_after_read(
     id: i64,
     max_reads: usize,
 ) -> Result<Reply, ClientError> {
-    let (mut kv, mut lease) = (connection.kv.clone(), connection.lease.clone());
+    let mut kv = connection.kv.clone();
+    let mut lease = connection.lease.clone();
     let count = || Some(GetOptions::new().with_count_only());
     let began = Instant::now();
     // The client library opens the stream with a keep-alive of its own, and does not return that reply. The read goes

@@ -37,7 +37,8 @@ impl Vote {
             pending.push(client.identify().map(move |answer| (at, answer)));
         }
         let name = |at: usize| Arc::clone(clients[at].name());
-        let (mut ballots, mut failures) = (Vec::new(), Vec::new());
+        let mut ballots = Vec::new();
+        let mut failures = Vec::new();
         let mut silent: Vec<_> = (0..clients.len()).collect();
         // The timeout that the error names for a silent endpoint.
         let mut limit = timeouts.connect;

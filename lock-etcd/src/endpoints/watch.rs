@@ -88,7 +88,8 @@ impl Watches {
     /// Joins the watch on these keys, or requests one. A stream that has left a request unanswered for `limit` is
     /// replaced.
     pub(crate) fn subscribe(&self, connection: &Arc<Connection>, watched: &Watched, limit: Duration) -> Subscription {
-        let (mut streams, runtime) = (lock(&self.streams), runtime::Handle::current().id());
+        let mut streams = lock(&self.streams);
+        let runtime = runtime::Handle::current().id();
         let current = streams.get(&runtime).and_then(Weak::upgrade);
         let stream = current.filter(|stream| stream.end_unless_working(limit)).unwrap_or_else(|| {
             let stream = Stream::open(Arc::clone(connection));
@@ -269,7 +270,8 @@ impl Table {
 
     fn create(&mut self, watched: &Watched) -> i64 {
         self.last_id += 1;
-        let (id, sent_at) = (self.last_id, Moment::now());
+        let id = self.last_id;
+        let sent_at = Moment::now();
         if self.send(Request::Create(id, watched.clone())) {
             self.unanswered.push_back(sent_at);
             self.ids.insert(watched.clone(), id);

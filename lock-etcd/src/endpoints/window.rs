@@ -202,7 +202,8 @@ impl Window {
     }
 
     fn note_answer(&self, bytes: usize, sent_at: Instant) {
-        let (now, round_trip) = (Instant::now(), *self.round_trip());
+        let now = Instant::now();
+        let round_trip = *self.round_trip();
         self.answered.send_modify(|answered| {
             answered.last_sent_at = answered.last_sent_at.max(Some(sent_at));
             if answered.burst_ends_at < Some(now) {

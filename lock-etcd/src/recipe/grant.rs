@@ -18,7 +18,8 @@ pub(crate) fn grant(entry: QueueEntry<'_>, revision: i64) -> Result<Grant> {
         return Err(entry.uncertain_error(Failure::UnexpectedAnswer("a negative revision")));
     };
     let QueueEntry { claim, key, lease, claim_key, .. } = entry;
-    let (sent_at, ttl) = (lease.alive_since(), lease.granted);
+    let sent_at = lease.alive_since();
+    let ttl = lease.granted;
     let state = GrantState::new(claim.id, key, revision, lease, claim_key);
     let signal = state.signal.clone();
     Ok(Grant::new(claim.clone(), sent_at, ttl)

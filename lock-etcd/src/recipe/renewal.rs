@@ -40,7 +40,8 @@ pub(crate) async fn renew(leases: &Arc<Leases>, batch: &[Renew<'_>]) -> Vec<Resu
         };
         // The last renewal overtakes all earlier moves, so that they begin no further request.
         let last_move = renew.last.then(|| state.begin_move());
-        let (item, lease) = (BatchItem { index, key, state, deadline: renew.deadline }, state.lease());
+        let item = BatchItem { index, key, state, deadline: renew.deadline };
+        let lease = state.lease();
         // The last renewal needs a lease that no other lock uses and that has exactly this ttl. After a move of unknown
         // outcome it attaches the key to that lease again, which also stops a late copy of the move.
         let keeps_lease = if renew.last {

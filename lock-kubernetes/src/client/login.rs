@@ -43,7 +43,8 @@ pub(super) struct Login {
 impl Login {
     /// Reads the files, or runs the plug-in. This blocks its thread.
     pub(super) async fn new(mut config: Config, max_wait: Duration) -> Result<Self, Problem> {
-        let (began, user) = (Moment::now(), &mut config.auth_info);
+        let began = Moment::now();
+        let user = &mut config.auth_info;
         // kube itself handles an `auth-provider`, and a user name with a password.
         let is_left_to_kube = user.auth_provider.is_some() || user.username.is_some() && user.password.is_some();
         let stored = if is_left_to_kube { None } else { stored_token(user)? };

@@ -75,7 +75,8 @@ async fn output_of(child: &mut Child, stderr: &mut Vec<u8>) -> io::Result<Output
         std::future::pending().await
     };
     let output = async {
-        let (mut pipe, mut stdout) = (child.stdout.take().expect("it is a pipe").take(MAX_SIZE + 1), Vec::new());
+        let mut pipe = child.stdout.take().expect("it is a pipe").take(MAX_SIZE + 1);
+        let mut stdout = Vec::new();
         pipe.read_to_end(&mut stdout).await?;
         if pipe.limit() == 0 {
             return Ok(Output::TooLarge);

@@ -113,7 +113,8 @@ impl Pool {
     }
 
     fn take_idle(&self, dialer: &Dialer) -> Option<Connection> {
-        let (idle, now) = (&mut self.state().idle, Moment::now());
+        let idle = &mut self.state().idle;
+        let now = Moment::now();
         let is_recent = |since| now.saturating_duration_since(since) < LONGEST_IDLE;
         idle.retain(|idle| idle.idle_since.is_some_and(is_recent) && idle.certificate == dialer.certificate);
         idle.pop_back()
@@ -121,7 +122,9 @@ impl Pool {
 
     /// Opens a connection. If the caller has given up, the connection goes into the pool.
     async fn open(self: &Arc<Self>, dialer: Dialer) -> Result<Connection, Problem> {
-        let (pool, server, max_wait) = (Arc::downgrade(self), self.server.clone(), self.connect_timeout);
+        let pool = Arc::downgrade(self);
+        let server = self.server.clone();
+        let max_wait = self.connect_timeout;
         let (caller, opened) = oneshot::channel();
         let handshake = Box::pin(async move {
             let began = Moment::now();
@@ -129,7 +132,8 @@ impl Pool {
                 Ok(sender) => sender.map_err(|error| Problem::of_handshake(error, &server)),
                 Err(_) => Err(Problem::no_connection(&server, max_wait)),
             };
-            let (Some(pool), opened_at) = (pool.upgrade(), Moment::now()) else { return };
+            let Some(pool) = pool.upgrade() else { return };
+            let opened_at = Moment::now();
             let connection = sender.map(|sender| {
                 pool.state().last_handshake = opened_at.saturating_duration_since(began);
                 Connection { sender, certificate: dialer.certificate, opened_at, idle_since: None }

@@ -43,9 +43,12 @@ struct Settings {
 impl Origin {
     /// Reads the kubeconfig for the first time.
     pub(crate) fn read(options: &KubernetesOptions) -> Result<(Arc<Self>, Config), Problem> {
-        let (mut options, (config, context)) = (options.clone(), find(options)?);
+        let (config, context) = find(options)?;
+        let mut options = options.clone();
         options.context = context;
-        let (latest, is_reading, replacement) = Default::default();
+        let latest = Mutex::default();
+        let is_reading = AtomicBool::new(false);
+        let replacement = Replacement::default();
         Ok((Arc::new(Self { options, used: Settings::of(&config), latest, is_reading, replacement }), config))
     }
 

@@ -42,7 +42,8 @@ impl Terms {
     /// holders, and applying a saved copy of the Lease brings old ones back.
     pub(super) fn read(annotations: &BTreeMap<String, String>, holder: &str) -> Option<StoredTerms> {
         let all = annotations.iter().filter_map(|(name, text)| {
-            let (version, mut words) = (name.strip_prefix(PREFIX)?.parse::<u64>().ok()?, text.split(' '));
+            let version = name.strip_prefix(PREFIX)?.parse::<u64>().ok()?;
+            let mut words = text.split(' ');
             words.next().filter(|claim| claim.len() == CLAIM_DIGITS && holder.ends_with(claim))?;
             let ttl = Duration::from_secs(words.next()?.parse::<u32>().ok()?.into());
             Some(StoredTerms { terms: Self { ttl, is_released: words.next() == Some(RELEASED) }, version })

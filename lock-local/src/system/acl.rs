@@ -28,7 +28,8 @@ const OTHERS: Subject = (0x20, u32::MAX);
 
 /// Gives `file` a list with the access that `directory` allows, unless a mode can express that.
 pub(super) fn copy(directory: &Path, file: &File) -> io::Result<()> {
-    let (from, to) = (directory.metadata()?, file.metadata()?);
+    let from = directory.metadata()?;
+    let to = file.metadata()?;
     let mut list = read(directory, &from)?;
     let [owner, group, others] = [OWNER, GROUP, OTHERS].map(|subject| list[&subject]);
     if to.uid() != from.uid() && from.uid() != 0 {

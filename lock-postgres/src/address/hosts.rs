@@ -35,7 +35,8 @@ pub(super) fn read(parameters: &Parameters, defaults: &PgConnectOptions) -> Resu
     if parameters.written("hostaddr").is_some_and(|list| list.split(',').any(|one| one.parse::<IpAddr>().is_err())) {
         return Err("`hostaddr` is not an IP address".to_owned());
     }
-    let (host, address) = (parameters.value("host", "PGHOST"), parameters.value("hostaddr", "PGHOSTADDR"));
+    let host = parameters.value("host", "PGHOST");
+    let address = parameters.value("hostaddr", "PGHOSTADDR");
     let of_psql = address.as_deref().or(host.as_deref()).unwrap_or_else(|| defaults.get_host());
     // Like sqlx, prefer a socket, then the last `host` or `hostaddr`, and only then an environment variable.
     let written = parameters.list.iter().filter(|(_, value)| !value.is_empty());
@@ -50,7 +51,8 @@ pub(super) fn read(parameters: &Parameters, defaults: &PgConnectOptions) -> Resu
     // If the client connects to a `hostaddr`, `host` still names the server for TLS and `.pgpass`.
     let hostnames = host.as_deref().filter(|host| targets == of_psql && !host.starts_with('/'));
     let names = split(hostnames.unwrap_or(targets));
-    let (targets, ports) = (split(targets), ports(parameters)?);
+    let targets = split(targets);
+    let ports = ports(parameters)?;
     if ports.len() > 1 && ports.len() != targets.len() {
         return Err("there must be one port, or one for each host".to_owned());
     }

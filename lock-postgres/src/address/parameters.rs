@@ -75,7 +75,8 @@ pub fn has_keywords(text: &str) -> bool {
 ///
 /// What is wrong, as a sentence without its subject.
 pub fn keywords(text: &str) -> Result<Vec<(String, String)>, &'static str> {
-    let (mut found, mut rest) = (Vec::new(), text);
+    let mut found = Vec::new();
+    let mut rest = text;
     while !rest.is_empty() {
         let Some((name, after)) = rest.split_once('=').filter(|_| has_keywords(rest)) else {
             return Err("has a word that is not name=value; write a value with spaces in single quotes");

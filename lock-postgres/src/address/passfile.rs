@@ -85,7 +85,8 @@ fn after<'a>(wanted: [&str; 4], line: &'a str) -> Option<&'a str> {
 
 /// The first field, and what follows its colon.
 fn field(line: &str) -> (String, Option<&str>) {
-    let (mut field, mut chars) = (String::new(), line.chars());
+    let mut field = String::new();
+    let mut chars = line.chars();
     loop {
         match chars.next() {
             Some('\\') => field.push(chars.next().unwrap_or('\\')),

@@ -103,7 +103,8 @@ impl SessionLocks {
     }
 
     pub(super) async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
-        let (sent_at, claims) = (Moment::now(), &OnceCell::new());
+        let sent_at = Moment::now();
+        let claims = &OnceCell::new();
         // A renewal cannot switch to another connection, so it waits as long as the batch's shortest lease can afford.
         let spare = batch.iter().map(|renew| renew.ttl / 6).fold(LONGEST_RENEWAL, Duration::min);
         let reply_timeout = self.request_timeout.max(spare);
@@ -128,7 +129,8 @@ impl SessionLocks {
     ) -> Result<bool> {
         let explain = |failure| explain(failure, NAME, "renew");
         let Some(holder) = Holder::of(grant) else { return Ok(false) };
-        let (id, mut kept) = (id(&grant.claim), holder.0.lock().await);
+        let id = id(&grant.claim);
+        let mut kept = holder.0.lock().await;
         let Some(session) = kept.as_mut() else { return Ok(false) };
         if !session.is_on_current_runtime() {
             let read = async { holders::of_all_locks(&mut self.open().await?).await };

@@ -117,7 +117,8 @@ impl Table {
 
     /// Waits in the queue, or polls behind a pooler. A free lock costs one request.
     pub(super) async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
-        let (id, searches) = (id(claim), Searches::new(stop));
+        let id = id(claim);
+        let searches = Searches::new(stop);
         let Some(wake_ups) = &self.wake_ups else {
             return wait::poll(stop, self.poll_interval, || self.attempt(claim, &id, None, &searches)).await;
         };
@@ -183,7 +184,9 @@ impl Table {
         let explain = |failure| explain(failure, NAME, "acquire").with_key(&claim.key);
         let ttl = Lease::GUARANTEES.round_ttl(claim.lease.ttl(), NAME, "acquire");
         let ttl = ttl.map_err(|error| error.with_key(&claim.key))?;
-        let (mut retries, mut is_repeated, mut give_up_at) = (0, false, None);
+        let mut retries = 0;
+        let mut is_repeated = false;
+        let mut give_up_at = None;
         loop {
             let ticket = waiter.map(Waiter::ticket);
             let answer = if claim.mode.is_exclusive() {
@@ -257,7 +260,8 @@ impl Table {
         ticket: Option<i64>,
         retries: u32,
     ) -> Result<Sent> {
-        let (waits, ticket) = (ticket.is_some(), ticket.unwrap_or(NO_TICKET));
+        let waits = ticket.is_some();
+        let ticket = ticket.unwrap_or(NO_TICKET);
         let values = [
             Value::Text(claim.key.as_str()),
             Value::Text(id),
@@ -316,7 +320,8 @@ impl Table {
         // A wait for a busy group must end well before any lease, the request timeout and the server's lock timeout.
         let max_wait = (shortest / 10).min(self.connections.request_timeout() / 4).min(LOCK_TIMEOUT / 2);
         let (leases, holds) = tokio::join!(self.renew_leases(&leases), self.renew_holds(&holds, max_wait));
-        let (mut leases, mut holds) = (leases.into_iter(), holds.into_iter());
+        let mut leases = leases.into_iter();
+        let mut holds = holds.into_iter();
         batch.iter().filter_map(|renew| if is_exclusive(renew) { leases.next() } else { holds.next() }).collect()
     }
 
@@ -372,7 +377,8 @@ impl Table {
         self.upkeep.run_if_due();
         let renewals = extensions.iter().zip(ttls).map(|(Extension { key, id, .. }, ttl)| {
             let renewal = || {
-                let (ttl, Renewed { sent_at, answers }) = (ttl?, answer.as_ref().map_err(Clone::clone)?);
+                let ttl = ttl?;
+                let Renewed { sent_at, answers } = answer.as_ref().map_err(Clone::clone)?;
                 match answers.get(id).map(String::as_str) {
                     Some("renewed") => Ok(Extended::Done(Renewal::new(*sent_at, ttl))),
                     Some(_) => Ok(Extended::RowIsLocked),

@@ -59,7 +59,8 @@ impl Arrivals {
         statements: &Arc<Statements>,
         arrival: Arrival,
     ) -> Result<Answer> {
-        let (key, (caller, answer)) = (arrival.claim.key.clone(), oneshot::channel());
+        let key = arrival.claim.key.clone();
+        let (caller, answer) = oneshot::channel();
         let queue = (Handle::current().id(), key.clone());
         let has_sender = {
             let mut queues = self.queues();
@@ -68,7 +69,8 @@ impl Arrivals {
             has_sender
         };
         if !has_sender {
-            let (connections, statements) = (Arc::clone(connections), Arc::clone(statements));
+            let connections = Arc::clone(connections);
+            let statements = Arc::clone(statements);
             tokio::spawn(Sender { arrivals: self.clone(), queue: Some(queue), connections, statements }.run());
         }
         // Allow time for the batch that is in flight, and then for the batch with this attempt.

@@ -46,7 +46,8 @@ pub(super) struct Call {
 
 impl Call {
     pub(super) fn acquire(claim: &Claim, id: &str, ttl: Duration) -> Self {
-        let (key, label) = (claim.key.clone(), claim.label.clone());
+        let key = claim.key.clone();
+        let label = claim.label.clone();
         Self { key, id: id.to_owned(), ttl_micros: micros(ttl), label, token: 0 }
     }
 

@@ -113,9 +113,11 @@ impl Blockers<'_> {
     /// If all blockers are pending, waits for the first.
     async fn await_pending(&self, key: &LockKey) -> Result<Settled, Failure> {
         let max_wait = self.connections.current_timeout();
-        let (mut pause, mut awaited) = (FIRST_PAUSE, None::<Awaited>);
+        let mut pause = FIRST_PAUSE;
+        let mut awaited = None::<Awaited>;
         loop {
-            let (asked_at, mut found) = (Moment::now(), self.find(&self.statements.blockers, key.as_str()).await?);
+            let asked_at = Moment::now();
+            let mut found = self.find(&self.statements.blockers, key.as_str()).await?;
             let pending = match &awaited {
                 Some(awaited) => found.iter().find(|one| one.xid == awaited.xid),
                 None => found.first(),

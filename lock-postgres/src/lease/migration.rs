@@ -73,7 +73,8 @@ fn functions(statements: &Statements) -> String {
     let reply = "answer text, token bigint, remaining bigint, ticket bigint, is_first boolean";
     let inspection = "claim text, label text, token bigint, remaining bigint, waiters bigint";
     let inspect = format!("SELECT claim, label, token, remaining, waiters FROM ({}) AS found", inspect.template);
-    let (acquire, release) = (acquire_of_0_1_1(&acquire.template), release_of_0_1_1(&release.template));
+    let acquire = acquire_of_0_1_1(&acquire.template);
+    let release = release_of_0_1_1(&release.template);
     let renew_claims = without(&renew.template, &[", $5 tokens", ", $5", ", token", " AND l.token = wanted.token"]);
     let release_claim = without(&release, &[", $3 its token, or 0 for any", " AND $3 IN (0, token)"]);
     let functions = [

@@ -124,7 +124,9 @@ impl Request {
     /// Sends the calls in one statement, but leaves out a call that repeats a claim of an earlier call. The statement
     /// would apply only one of the two ttls, and its answer would not say which.
     async fn send_together(self, calls: Vec<Vec<Extension>>, reserved: Reservation) -> Vec<Merged> {
-        let (mut ids, mut extensions, mut are_sent) = (HashSet::new(), Vec::new(), Vec::new());
+        let mut ids = HashSet::new();
+        let mut extensions = Vec::new();
+        let mut are_sent = Vec::new();
         for call in calls {
             let is_distinct = call.iter().all(|one| !ids.contains(&one.id));
             are_sent.push(is_distinct);

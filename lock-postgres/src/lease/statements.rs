@@ -62,9 +62,12 @@ impl Statements {
         };
         let blockers = include_str!("../sql/blockers.sql");
         let with_prefix = blockers.replace("l.name = $1", "l.name >= $1 AND starts_with(l.name, $1)");
-        let (acquire, shorten) = (include_str!("../sql/hold/acquire.sql"), include_str!("../sql/hold/shorten.sql"));
-        let (renew, release) = (include_str!("../sql/hold/renew.sql"), include_str!("../sql/hold/release.sql"));
-        let (turn, flush) = (include_str!("../sql/hold/turn.sql"), include_str!("../sql/hold/flush.sql"));
+        let acquire = include_str!("../sql/hold/acquire.sql");
+        let shorten = include_str!("../sql/hold/shorten.sql");
+        let renew = include_str!("../sql/hold/renew.sql");
+        let release = include_str!("../sql/hold/release.sql");
+        let turn = include_str!("../sql/hold/turn.sql");
+        let flush = include_str!("../sql/hold/flush.sql");
         Self {
             acquire: statement("acquire", Some(ACQUIRE_FUNCTION), include_str!("../sql/acquire.sql")),
             renew: statement("renew", None, include_str!("../sql/renew.sql")),

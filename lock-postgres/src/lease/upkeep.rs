@@ -87,8 +87,10 @@ impl Upkeep {
         while self.sweep().await? >= BATCH {}
         let Answer { rows, .. } = self.connections.run(&self.statements.oldest, &[]).await?;
         if let Some(row) = rows.first() {
-            let (pid, client): (i32, String) = (row.try_get("pid")?, row.try_get("client")?);
-            let (age, megabytes): (String, i64) = (row.try_get("age")?, row.try_get("megabytes")?);
+            let pid: i32 = row.try_get("pid")?;
+            let client: String = row.try_get("client")?;
+            let age: String = row.try_get("age")?;
+            let megabytes: i64 = row.try_get("megabytes")?;
             tracing::warn!(
                 name: NO_DANGER,
                 pid,

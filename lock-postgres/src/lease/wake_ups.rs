@@ -138,8 +138,11 @@ impl WakeSource for Waiter {
     /// A release wakes the first waiter, which may have stopped. So the second waiter wakes too, after [`wait::FLOOR`].
     /// Each further release that names it as second shows that the queue is moving, and restarts this delay.
     fn woken(&self) -> impl Future<Output = ()> + Send {
-        let (notifier, connection) = (&self.notifier, &self.wake_ups.0.connection);
-        let (woken, restored, is_next) = (notifier.woken.notified(), connection.woken(), notifier.is_next.notified());
+        let notifier = &self.notifier;
+        let connection = &self.wake_ups.0.connection;
+        let woken = notifier.woken.notified();
+        let restored = connection.woken();
+        let is_next = notifier.is_next.notified();
         async move {
             let the_first_may_have_stopped = async {
                 is_next.await;

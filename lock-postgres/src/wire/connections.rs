@@ -103,7 +103,8 @@ impl Connections {
     }
 
     async fn reserve_for(&self, purpose: Purpose) -> Result<Reservation, Failure> {
-        let (pool, began) = (self.pool(), Moment::now());
+        let pool = self.pool();
+        let began = Moment::now();
         Ok(Reservation { checkout: pool.take(purpose).await?, pool, purpose, began })
     }
 
@@ -165,7 +166,8 @@ impl Connections {
         let request_timeout = if self.has_pooler { self.timeouts.connect } else { self.request_timeout() };
         let Answer { rows, .. } = self.request(Sql::Text(&sql), request_timeout).await?;
         let row = rows.first().ok_or(sqlx::Error::RowNotFound)?;
-        let (is_direct, is_replica): (bool, bool) = (row.try_get(0)?, row.try_get(1)?);
+        let is_direct: bool = row.try_get(0)?;
+        let is_replica: bool = row.try_get(1)?;
         if is_replica {
             return Err(Failure::Replica);
         }
@@ -183,7 +185,8 @@ impl Connections {
         request_timeout: Duration,
     ) -> Result<Answer, Failure> {
         let Reservation { pool, purpose, began, mut checkout } = reserved;
-        let (mut tries, mut is_repeated) = (1, false);
+        let mut tries = 1;
+        let mut is_repeated = false;
         let failure = loop {
             let called_function = match sql {
                 Sql::Statement(statement, _) if self.has_pooler && statement.calls_function() => Some(statement),

@@ -54,7 +54,8 @@ impl Attempt {
         let has_password = login.password().is_some() || address.password.is_some();
         let may_block = !has_password || address.security.may_read_files();
         let read = move || {
-            let (host, security) = (address.hosts[host_index].clone(), &address.security);
+            let host = address.hosts[host_index].clone();
+            let security = &address.security;
             let user = login.user().unwrap_or(&address.user).to_owned();
             let password = login.password().or(address.password.as_deref()).map(str::to_owned);
             let found = if password.is_none() { address.passfiles.find(&host, &user) } else { Vec::new() };

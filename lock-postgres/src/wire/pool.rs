@@ -161,7 +161,8 @@ impl Pool {
     /// Marks the idle connections as suspect after another has failed, so that new connections are preferred.
     pub(crate) fn suspect_idle(&self) {
         let mut state = self.state();
-        let (idle, logins) = (mem::take(&mut state.idle), state.logins);
+        let idle = mem::take(&mut state.idle);
+        let logins = state.logins;
         state.suspects.extend(idle.into_iter().map(|open| open.into_suspect(logins)));
     }
 
@@ -198,7 +199,8 @@ impl Pool {
             let Some(purpose) = purposes.find(|purpose| state.queue(*purpose).can_serve_next()) else { return };
             let Some(open) = state.idle.pop() else {
                 if state.login.as_ref().is_none_or(AbortHandle::is_finished) {
-                    let (server, profile) = (Arc::clone(&self.server), Arc::clone(&self.profile));
+                    let server = Arc::clone(&self.server);
+                    let profile = Arc::clone(&self.profile);
                     let login = add_connection(Arc::downgrade(self), server, profile, self.timeouts);
                     state.login = Some(self.runtime.spawn(login).abort_handle());
                 }
@@ -330,7 +332,8 @@ impl Checkout {
     /// The request has timed out after `waited`. If its reply arrives after all, the connection may serve again.
     pub(crate) fn await_late_reply(&mut self, waited: Duration) {
         let Some(open) = self.open.take() else { return };
-        let (mut open, pool) = (open.into_suspect(self.pool.state().logins), Arc::downgrade(&self.pool));
+        let mut open = open.into_suspect(self.pool.state().logins);
+        let pool = Arc::downgrade(&self.pool);
         let since = Moment::now();
         self.pool.server.adaptive_timeout.await_late_reply(waited, async move {
             match (open.connection.catch_up().await, pool.upgrade()) {

@@ -49,7 +49,8 @@ impl Search {
         let others: FuturesUnordered<_> = (0..hosts.len()).filter(|host| Some(*host) != favourite).map(ask).collect();
         let mut answers = FuturesUnordered::from_iter(favourite.map(ask)).chain(others);
 
-        let (began, mut failures) = (Moment::now(), Vec::new());
+        let began = Moment::now();
+        let mut failures = Vec::new();
         let (host, mut primary) = loop {
             match answers.next().await {
                 Some((host, Ok(primary))) => break (host, primary),

@@ -45,7 +45,9 @@ pub(super) async fn is_streaming(
 ) -> sqlx::Result<bool> {
     let addresses = join_all(hosts.iter().map(resolve)).await;
     let row = client.text(MARK).await?.pop().ok_or(sqlx::Error::RowNotFound)?;
-    let (ip, port, mark): (_, Option<i32>, String) = (parse(row.try_get(0)?), row.try_get(1)?, row.try_get(2)?);
+    let ip = parse(row.try_get(0)?);
+    let port: Option<i32> = row.try_get(1)?;
+    let mark: String = row.try_get(2)?;
     let own = addresses[primary].iter().find(|one| Some(one.ip()) == ip && Some(one.port().into()) == port);
     let Some(own) = own else { return Ok(false) };
     if let Err(error) = client.text(FLUSH).await {
@@ -54,9 +56,11 @@ pub(super) async fn is_streaming(
     let listed = addresses.iter().flatten().filter(|one| *one != own).copied().collect();
     let ask = format!("/* hasp primary */ SELECT host(r.client_addr), r.write_lsn > {} {STREAMS}", literal(&mark));
     loop {
-        let (mut all, mut confirmed) = (Vec::new(), Vec::new());
+        let mut all = Vec::new();
+        let mut confirmed = Vec::new();
         for row in client.text(&ask).await? {
-            let (ip, has_mark): (_, Option<bool>) = (parse(row.try_get(0)?), row.try_get(1)?);
+            let ip = parse(row.try_get(0)?);
+            let has_mark: Option<bool> = row.try_get(1)?;
             all.extend(ip);
             confirmed.extend(ip.filter(|_| has_mark == Some(true)));
         }

@@ -323,7 +323,8 @@ impl Connection {
     pub async fn from_pool(pool: Pool, options: ConnectionOptions) -> Result<Self> {
         options.check()?;
         let pool = NamedPool::new(pool, &options);
-        let (dedicated_pool, no_subscriptions) = (Some(pool.clone()), None);
+        let dedicated_pool = Some(pool.clone());
+        let no_subscriptions = None;
         Ok(Self { dedicated_pool, ..Self::new(ConnectionKind::Pool(pool), no_subscriptions, options).await? })
     }
 

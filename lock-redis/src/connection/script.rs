@@ -122,7 +122,8 @@ impl Script {
         failure: Failure,
         may_run: MayRun,
     ) -> Result<Value, Failure> {
-        let (transport, text) = (connection.transport(), self.eval(call));
+        let transport = connection.transport();
+        let text = self.eval(call);
         let answer =
             if failure.is_server_code("NOSCRIPT") { transport.send(Request::One(&text)).await } else { Err(failure) };
         match answer {

@@ -140,7 +140,8 @@ pub(crate) fn server_code(error: &RedisError) -> Option<&str> {
     // Since redis 1.8.4 a refused AUTH has a code too, but it does not answer one of our requests.
     if error.kind() == redis::ErrorKind::AuthenticationFailed {
         // A server at `maxclients` or in protected mode refuses the first command, whatever the password is.
-        let (code, detail) = (error.code()?, error.detail().unwrap_or_default());
+        let code = error.code()?;
+        let detail = error.detail().unwrap_or_default();
         return (code == "DENIED" || diagnose_code(code, detail).0 == ErrorKind::Unavailable).then_some(code);
     }
     // The refusal of EXEC quotes its reason.

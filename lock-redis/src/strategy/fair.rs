@@ -162,7 +162,8 @@ impl Fair {
     async fn probe_waiting(&self) -> Result<()> {
         let holder = probe::claim(&self.queue.connection, &self.queue.entries.prefix);
         let next = Claim::new(holder.key.clone(), Owner::random(), holder.lease);
-        let (input, ticket) = (ScriptInput::new(&self.queue, &next, "acquire")?, AtomicU64::new(NO_TICKET));
+        let input = ScriptInput::new(&self.queue, &next, "acquire")?;
+        let ticket = AtomicU64::new(NO_TICKET);
         self.queue.try_acquire(&holder).await?;
         self.queue.send_acquire(&next, &input, Some(&ticket)).await?;
         self.queue.release(&holder, ANY_GRANT, "release").await?;

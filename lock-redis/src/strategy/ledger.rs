@@ -120,7 +120,8 @@ impl Active {
     fn ensure_running(&self, runtime: Option<&Handle>) {
         self.connection.transport().watch_masters(runtime);
         self.task.ensure(runtime, || {
-            let (records, plain) = (Arc::clone(&self.records), Arc::clone(&self.plain));
+            let records = Arc::clone(&self.records);
+            let plain = Arc::clone(&self.plain);
             // One connect timeout for a slow login, and one for slow replies.
             let limit = self.connection.options().login_timeout().saturating_mul(2);
             Box::pin(async move {

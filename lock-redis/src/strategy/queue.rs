@@ -150,7 +150,8 @@ impl Queue {
         loop {
             subscriber.ensure_worker();
             // Before the request, so that a message that overtakes its reply is not missed.
-            let (woken, handed_over) = (subscription.woken(), hand_overs.next());
+            let woken = subscription.woken();
+            let handed_over = hand_overs.next();
             let released = OptionFuture::from(of_token.as_deref().map(|of_token| Box::pin(of_token.woken())));
             let place = match self.send_in_turn(claim, input, stop, Some(ticket)).await? {
                 None => return Ok(None),
@@ -214,7 +215,8 @@ impl Queue {
     ) -> Result<Answer> {
         let ticket_text = ticket.map_or_default(|ticket| ticket.load(Ordering::Relaxed).to_string());
         let [value, entry, fence_ttl, publish, channels, pickup_ttl] = input.common_args();
-        let (ttl, life) = (&*input.ttl.millis, &*self.life);
+        let ttl = &*input.ttl.millis;
+        let life = &*self.life;
         let args = [value, entry, fence_ttl, publish, channels, pickup_ttl, ttl, life, &ticket_text];
         let [lock, fence, queue, alive] = input.common_keys();
         let (script, call) = match &input.holds {
@@ -280,7 +282,8 @@ impl Queue {
             // While a cluster moves the keys of a lock to another node, it may refuse requests with several of them.
             // The waiters then find the free lock by themselves.
             Err(failure) if failure.is_server_code("TRYAGAIN") => {
-                let (no_channel, no_publish) = ("", "");
+                let no_channel = "";
+                let no_publish = "";
                 let args = [value, no_channel, no_publish, token];
                 fence::release(&self.release_alone, &self.connection, &input.lock, &args).await
             }
@@ -359,7 +362,8 @@ impl Queue {
     async fn leave_group(&self, input: &ScriptInput, token: Option<FencingToken>) -> Result<i64, Failure> {
         let [lock, fence, queue, alive] = input.common_keys();
         let [value, entry, fence_ttl, publish, channels, pickup_ttl] = input.common_args();
-        let (holds, of_token) = (keys::sibling(keys::HOLDS, lock), keys::channel_of(lock));
+        let holds = keys::sibling(keys::HOLDS, lock);
+        let of_token = keys::channel_of(lock);
         let args = &[value, entry, fence_ttl, publish, channels, pickup_ttl, &of_token, &fence::argument(token)];
         let call = Call { keys: &[lock, fence, queue, alive, &holds], args };
         let (released, mut left): (i64, i64) = match self.holds.release.run(&self.connection, &call).await {

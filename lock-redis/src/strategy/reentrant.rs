@@ -170,7 +170,8 @@ impl Backend for Reentrant {
     async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
         let ttl = self.ttl(claim.lease.ttl(), "acquire", &claim.key)?;
         let names = Names::new(&claim.key, "acquire")?;
-        let (channel, needs) = (|| names.channel.clone(), replication::needs(self.options.min_replicas));
+        let channel = || names.channel.clone();
+        let needs = replication::needs(self.options.min_replicas);
         let attempt = || self.attempt(claim, &ttl, &names, Some(stop));
         Ok(self.ledger.granted(self.channel.wait(&self.connection, channel, stop, needs, &attempt).await?))
     }
@@ -286,7 +287,8 @@ impl Reentrant {
     /// The strategy without batches and without a ledger.
     fn plain(connection: Connection, options: ReentrantOptions, channel: Channel) -> Self {
         let scripts = Self::SCRIPTS.map(Script::new);
-        let (reader, ledger) = (Reader::default(), Ledger::default());
+        let reader = Reader::default();
+        let ledger = Ledger::default();
         Self { connection, options, channel, reader, scripts, ledger, clash_warning: Once::new() }
     }
 }

@@ -42,7 +42,8 @@ pub(crate) async fn run(
     batch: &[Renew<'_>],
     add: &(dyn Fn(&Renew<'_>, &mut Calls) -> Result<Duration> + Sync),
 ) -> Vec<Result<Renewal>> {
-    let (mut calls, mut words) = (Calls::with_capacity(batch.len()), Vec::new());
+    let mut calls = Calls::with_capacity(batch.len());
+    let mut words = Vec::new();
     let ttls: Vec<_> = batch.iter().map(|renew| add(renew, &mut calls)).collect();
     let calls = calls.list(&mut words);
     let sent_at = Moment::now();
@@ -52,7 +53,8 @@ pub(crate) async fn run(
     };
     let mut answers = answers.into_iter();
     let answered = batch.iter().zip(ttls).map(|(renew, ttl)| {
-        let (claim, ttl) = (&renew.grant.claim, ttl?);
+        let claim = &renew.grant.claim;
+        let ttl = ttl?;
         match answers.next().expect("each call has a result") {
             // The claim holds the lock, and its ttl has been restarted.
             Ok(1..) => Ok(Renewal::new(sent_at, ttl)),

@@ -61,7 +61,8 @@ pub struct Token {
 impl Token {
     /// Step 1, once. A waiter repeats it whenever the lock may have become free.
     async fn attempt(&self, claim: &Claim, ttl: &Ttl, key: &str) -> Result<Attempt> {
-        let (value, fence) = (keys::of_claim(claim), self.entries.fence(key));
+        let value = keys::of_claim(claim);
+        let fence = self.entries.fence(key);
         let attempt = match (&fence, &self.options.min_replicas) {
             (Some(fence), _) => self.acquire_by_script(claim, ttl, &[key, fence], &value).await,
             (None, Some(_)) => self.acquire_by_script(claim, ttl, &[key], &value).await,

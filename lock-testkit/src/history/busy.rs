@@ -22,7 +22,8 @@ pub(super) fn unjustified<'a>(events: &[&'a Event]) -> Vec<Evidence<'a>> {
 
         // A writer keeps every claim out, and so may a waiter. Of those that had started before the answer, the one
         // that lasts longest decides.
-        let (mut obstacles, mut joined) = (Maxima::new(), 0_usize);
+        let mut obstacles = Maxima::new();
+        let mut joined = 0_usize;
         let mut claims = key.iter().enumerate().peekable();
         for (at, mode, first, answer) in refused {
             while let Some((number, claim)) = claims.next_if(|(_, claim)| claim.first.t_ns <= answer.t_ns) {

@@ -26,13 +26,16 @@ pub(super) fn in_lease<'a>(events: &[&'a Event]) -> Vec<Evidence<'a>> {
 fn overlaps<'a>(holds: &[Hold<'a>], end_of: impl Fn(&Hold<'a>) -> u64) -> Vec<Evidence<'a>> {
     let mut found = Vec::new();
     for key in by_key(holds, |hold| &hold.granted.key) {
-        let (mut writers, mut group) = (Maxima::new(), Group::default());
+        let mut writers = Maxima::new();
+        let mut group = Group::default();
         for (number, hold) in key.into_iter().enumerate() {
-            let (start, end) = (hold.granted.t_ns, end_of(hold));
+            let start = hold.granted.t_ns;
+            let end = end_of(hold);
             if end <= start {
                 continue;
             }
-            let (mode, owner) = (hold.claim.mode(), hold.claim.owner());
+            let mode = hold.claim.mode();
+            let owner = hold.claim.owner();
             group.forget_until(start);
             let writer = writers.excluding(owner).filter(|(end, _)| *end > start).map(|(_, writer)| writer);
             let before = Predecessors { writers: usize::from(writer.is_some()), others: 0 };

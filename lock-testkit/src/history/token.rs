@@ -23,7 +23,8 @@ pub(super) fn regressions<'a>(events: &[&'a Event]) -> Vec<Evidence<'a>> {
         // The first grant with each token, and until when its owner may have held the lock with it.
         let mut first_with: HashMap<Option<u64>, (&Hold<'a>, u64)> = HashMap::new();
         for hold in requested {
-            let (requested_at, mode) = (hold.claim.first.t_ns, hold.claim.mode());
+            let requested_at = hold.claim.first.t_ns;
+            let mode = hold.claim.mode();
             while let Some(before) = earlier.next_if(|before| before.granted.t_ns < requested_at) {
                 greatest.add(before.granted.token.unwrap_or(0), before.claim.mode(), None, before);
             }

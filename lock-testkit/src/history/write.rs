@@ -12,7 +12,8 @@ pub(super) fn lost_updates<'a>(events: &[&'a Event]) -> Vec<Evidence<'a>> {
     let mut reads: HashMap<(&str, &str), (usize, &'a Event)> = HashMap::new();
     let mut last_writes: HashMap<&str, (usize, &'a Event)> = HashMap::new();
     for (at, &event) in events.iter().enumerate() {
-        let (resource, actor) = (&*event.key, &*event.actor);
+        let resource = &*event.key;
+        let actor = &*event.actor;
         match (event.op, event.phase) {
             (Op::Read, Phase::Ok) => {
                 reads.insert((resource, actor), (at, event));

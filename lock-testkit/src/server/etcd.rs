@@ -64,7 +64,8 @@ impl EtcdCluster {
 
     /// Configures a cluster.
     pub fn builder() -> EtcdClusterBuilder {
-        let (flags, environment) = (Vec::new(), Vec::new());
+        let flags = Vec::new();
+        let environment = Vec::new();
         EtcdClusterBuilder { members: 1, timing: Some((50, 250)), flags, environment, tls: None }
     }
 
@@ -241,7 +242,8 @@ impl EtcdClusterBuilder {
             fs::write(&tls_files[1], key)?;
         }
         let member = |(index, (client, peer, tls)): (usize, (Port, Port, Option<Port>))| {
-            let (client_url, peer_url) = (url_of(&client), url_of(&peer));
+            let client_url = url_of(&client);
+            let peer_url = url_of(&peer);
             let tls_url = tls.as_ref().map_or_default(|port| format!(",{}", tls_url_of(port)));
             let mut arguments = [
                 ("--name", format!("m{index}")),
@@ -459,7 +461,8 @@ impl EtcdMember {
         }
         let status = gateway::post_within(Duration::from_secs(1), self.addr(), "/v3/maintenance/status", &json!({}))?;
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        let (id, leader) = (text(&status["header"]["member_id"]), text(&status["leader"]));
+        let id = text(&status["header"]["member_id"]);
+        let leader = text(&status["leader"]);
         if id.is_empty() || leader.is_empty() {
             return Err(io::Error::new(io::ErrorKind::InvalidData, format!("the status names no leader: {status}")));
         }

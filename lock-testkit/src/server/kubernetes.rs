@@ -139,7 +139,8 @@ impl KubernetesCluster {
     ///
     /// If the server refuses.
     pub fn new_account(&self, namespace: &str, name: &str, rules: &Value) -> io::Result<String> {
-        let (metadata, rbac) = (json!({ "name": name }), "/apis/rbac.authorization.k8s.io/v1/namespaces");
+        let metadata = json!({ "name": name });
+        let rbac = "/apis/rbac.authorization.k8s.io/v1/namespaces";
         let create = |path: String, object: Value| self.call("POST", &path, Some(&object));
         let accounts = format!("/api/v1/namespaces/{namespace}/serviceaccounts");
         create(accounts.clone(), json!({ "metadata": metadata }))?;
@@ -227,14 +228,16 @@ impl KubernetesClusterBuilder {
         let etcd = EtcdCluster::builder().members(members);
         let etcd = if self.is_durable { etcd } else { etcd.quick() }.start()?;
         let proxy = self.has_proxy.then(|| Proxy::start_etcd(etcd.member(0).addr())).transpose()?;
-        let (directory, certificates) = (TempFolder::new("hasp-kubernetes-")?, Certificates::new()?);
+        let directory = TempFolder::new("hasp-kubernetes-")?;
+        let certificates = Certificates::new()?;
         let token = format!("{:032x}", fastrand::u128(..));
         let file = |name: &str, text: &str| {
             let path = directory.path().join(name);
             fs::write(&path, text).map(|()| path.display().to_string())
         };
         file("authority.crt", certificates.authority())?;
-        let (certificate, key) = (file("server.crt", certificates.server())?, file("server.key", certificates.key())?);
+        let certificate = file("server.crt", certificates.server())?;
+        let key = file("server.key", certificates.key())?;
         let flags = [
             ("bind-address", Ipv4Addr::LOCALHOST.to_string()),
             ("advertise-address", Ipv4Addr::LOCALHOST.to_string()),

@@ -66,7 +66,8 @@ impl TempFolder {
     /// Creates a directory in `parent`. Before the directory is removed, the cleaner runs the shell script `cleanup`,
     /// with the directory's path in `$0`.
     pub(crate) fn with_cleanup(parent: &Path, prefix: &str, cleanup: &str) -> io::Result<Self> {
-        let (mut names, parent) = (tempfile::Builder::new(), std::path::absolute(parent)?);
+        let mut names = tempfile::Builder::new();
+        let parent = std::path::absolute(parent)?;
         names.prefix(prefix).disable_cleanup(true);
         if cfg!(not(unix)) {
             return Ok(Self { path: names.tempdir_in(parent)?.keep(), cleaner: None });

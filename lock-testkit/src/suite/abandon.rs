@@ -14,7 +14,8 @@ pub(super) fn trials(suite: &mut Suite) {
     let &mut Suite { reentrant, .. } = suite;
 
     suite.always("abandon::what_the_claim_holds_is_free_afterwards", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let held = hold(fixture, &*ours, &key("abandon")).await?;
         ours.abandon(&held.claim).await?;
         assert_free(fixture, &*theirs, &held.claim.key).await?;
@@ -23,7 +24,8 @@ pub(super) fn trials(suite: &mut Suite) {
 
     // The reply to the acquire was lost. So another client must be able to undo the acquire with only the claim.
     suite.always("abandon::it_needs_only_the_claim", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let held = hold(fixture, &*ours, &key("unknown")).await?;
         let _may_still_land_or_not = theirs.abandon(&held.claim).await?;
         assert_free(fixture, &*theirs, &held.claim.key).await
@@ -31,7 +33,8 @@ pub(super) fn trials(suite: &mut Suite) {
 
     // A refused claim and a claim that never tried do not affect the holder's lock.
     suite.always("abandon::the_lock_of_another_holder_is_left_alone", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let held = hold(fixture, &*ours, &key("others")).await?;
         let refused = claim(fixture, &held.claim.key, long(fixture));
         let granted = theirs.try_acquire(&refused).await?;
@@ -51,7 +54,8 @@ pub(super) fn trials(suite: &mut Suite) {
 
     // The last repetition comes after another client has acquired the lock.
     suite.always("abandon::it_may_be_repeated", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let held = hold(fixture, &*ours, &key("repeat")).await?;
         ours.abandon(&held.claim).await?;
         ours.abandon(&held.claim).await?;
@@ -63,7 +67,8 @@ pub(super) fn trials(suite: &mut Suite) {
 
     // Re-entrant: if an owner has two claims, only the abandoned one ends.
     suite.when(reentrant, "abandon::another_claim_of_the_owner_remains", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let outer = hold(fixture, &*ours, &key("claims")).await?;
         let inner = take(&*ours, &another(&outer.claim)).await?;
         ours.abandon(&inner.claim).await?;
@@ -74,7 +79,8 @@ pub(super) fn trials(suite: &mut Suite) {
     });
 
     suite.always("abandon::a_waiter_gets_an_abandoned_lock", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let held = hold(fixture, &*ours, &key("heir")).await?;
         let waiter = Waiter::start(Arc::clone(&theirs), claim(fixture, &held.claim.key, long(fixture))).await;
         ours.abandon(&held.claim).await?;
@@ -85,9 +91,11 @@ pub(super) fn trials(suite: &mut Suite) {
     // A wait whose runtime is stalled cannot remove its own queue entry. Another client that knows the claim must be
     // able to remove it, because otherwise no later waiter gets the lock.
     suite.always("abandon::the_claim_of_a_stalled_wait_leaves_the_queue", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let held = hold(fixture, &*ours, &key("still")).await?;
-        let (still, stop) = (claim(fixture, &held.claim.key, long(fixture)), Stop::new());
+        let still = claim(fixture, &held.claim.key, long(fixture));
+        let stop = Stop::new();
         let reports = format!("the wait for `{}` is reported to Locks", still.key);
         // The wait is not polled after this, and is dropped only at the end of the trial.
         let mut wait = pin!(theirs.acquire(&still, &stop));

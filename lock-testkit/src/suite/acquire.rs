@@ -18,7 +18,8 @@ pub(super) fn trials(suite: &mut Suite) {
     let &mut Suite { entry, remote, idempotent, reentrant, checked_renewal, .. } = suite;
 
     suite.always("acquire::a_free_lock_is_granted_and_a_held_one_is_not", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let key = key("free");
         let grant = hold(fixture, &*ours, &key).await?;
         assert_held(fixture, &*ours, &key).await?;
@@ -53,14 +54,16 @@ pub(super) fn trials(suite: &mut Suite) {
 
     // As other clients see it: no other client gets the lock before the holder's deadline, and one does soon after it.
     suite.when(entry, "acquire::the_lock_is_taken_until_the_deadline_and_no_longer", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let key = key("until");
         let held = hold_shortly(fixture, &*ours, &key).await?;
         hold_after(fixture, &*theirs, &key, held.sent_at, held.ttl).await
     });
 
     suite.when(idempotent, "acquire::the_same_claim_again_finds_its_own_grant_and_counts_once", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let claim = claim(fixture, &key("again"), long(fixture));
         let first = take(&*ours, &claim).await?;
         let second = take(&*ours, &claim).await?;
@@ -74,7 +77,8 @@ pub(super) fn trials(suite: &mut Suite) {
 
     // The first grant's ttl passes, and no other client gets the lock before the second grant's deadline.
     suite.when(idempotent && entry, "acquire::the_same_claim_again_restarts_its_ttl", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let claim = claim(fixture, &key("restart"), short(fixture));
         let first = take(&*ours, &claim).await?;
         tokio::time::sleep(first.ttl / 2).await;
@@ -90,7 +94,8 @@ pub(super) fn trials(suite: &mut Suite) {
         idempotent && checked_renewal && entry,
         "acquire::the_same_claim_again_after_a_renewal_counts_once",
         async |fixture| {
-            let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+            let ours = fixture.connect().await;
+            let theirs = fixture.connect().await;
             let claim = claim(fixture, &key("again"), steady(fixture));
             let first = take(&*ours, &claim).await?;
             renew(&*ours, &first, long(fixture)).await?;
@@ -113,7 +118,8 @@ pub(super) fn trials(suite: &mut Suite) {
     });
 
     suite.when(reentrant, "acquire::the_same_owner_under_another_claim_is_granted_again", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let outer = hold(fixture, &*ours, &key("reenter")).await?;
         let inner = take(&*theirs, &another(&outer.claim)).await?;
         expect(format!("token of a re-entry of `{}`", outer.claim.key), &inner.fencing_token, &outer.fencing_token);
@@ -137,7 +143,8 @@ pub(super) fn trials(suite: &mut Suite) {
 
     // Re-entrant: a repeated claim of an inner hold counts once, even if that hold has outlived the outer one.
     suite.when(reentrant && idempotent && entry, "acquire::a_longer_re_entry_again_counts_once", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let outer = hold_shortly(fixture, &*ours, &key("longer")).await?;
         let mut claim = another(&outer.claim);
         claim.lease = Lease::renewed(long(fixture));
@@ -152,7 +159,8 @@ pub(super) fn trials(suite: &mut Suite) {
 
     // Re-entrant: an inner hold with a shorter ttl does not shorten the lease of the outer hold.
     suite.when(reentrant && entry, "acquire::a_shorter_re_entry_does_not_shorten_the_lease", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let outer = hold(fixture, &*ours, &key("shorter")).await?;
         let mut claim = another(&outer.claim);
         claim.lease = Lease::fixed(short(fixture));
@@ -165,7 +173,8 @@ pub(super) fn trials(suite: &mut Suite) {
     // Re-entrant: when the outer hold has ended by its own ttl, the inner hold still holds the lock, and is inspected
     // and listed.
     suite.when(reentrant && entry, "acquire::an_inner_hold_outlives_the_outer_one", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let outer = hold_shortly(fixture, &*ours, &key("outlives")).await?;
         let mut claim = another(&outer.claim);
         claim.lease = Lease::renewed(long(fixture));
@@ -199,7 +208,8 @@ pub(super) fn trials(suite: &mut Suite) {
     // A late repetition of a claim whose lock has ended finds the lock held, and gets a new grant when the lock is free
     // again.
     suite.when(entry, "acquire::a_claim_that_has_ended_is_refused_while_another_holds", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let old = hold_shortly(fixture, &*ours, &key("stale")).await?;
         let next = hold_soon(fixture, &*theirs, &old.claim.key, old.ttl + MARGIN).await?;
         let repeated = ours.try_acquire(&old.claim).await?;
@@ -241,7 +251,8 @@ pub(super) fn trials(suite: &mut Suite) {
     });
 
     suite.when(entry, "acquire::a_failed_attempt_changes_nothing", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let held = hold_shortly(fixture, &*ours, &key("fail")).await?;
         let before = ours.inspect(&held.claim.key).await?;
         for _ in 0..3 {
@@ -331,8 +342,10 @@ struct CallTimes {
 
 impl CallTimes {
     async fn of<T>(call: impl Future<Output = Result<T>>) -> Result<(T, Self)> {
-        let (mut call, began) = (pin!(call), Moment::now());
-        let (mut polled, mut last_wait) = (None, None);
+        let mut call = pin!(call);
+        let began = Moment::now();
+        let mut polled = None;
+        let mut last_wait = None;
         let answer = poll_fn(|context| {
             last_wait = polled.map(|since| (since, Moment::now()));
             let poll = call.as_mut().poll(context);

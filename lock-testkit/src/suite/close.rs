@@ -13,7 +13,8 @@ pub(super) fn trials(suite: &mut Suite) {
 
     // One client is closed. The locks of another client remain.
     suite.always("close::it_ends_in_bounded_time_and_leaves_other_clients_alone", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let held = hold(fixture, &*ours, &key("close")).await?;
         let gone = hold(fixture, &*theirs, &key("closed")).await?;
         release_held(&*theirs, &gone).await?;
@@ -25,9 +26,11 @@ pub(super) fn trials(suite: &mut Suite) {
     // Two `Locks` share one backend, and one of them is shut down. The other one keeps its locks, and its waiter keeps
     // its queue entry.
     suite.always("close::it_leaves_other_users_of_the_backend_alone", async |fixture| {
-        let (shared, stranger) = (fixture.connect().await, fixture.connect().await);
+        let shared = fixture.connect().await;
+        let stranger = fixture.connect().await;
         let [ending, going_on] = [(); 2].map(|()| Locks::with_options(Arc::clone(&shared), Options::new()));
-        let (held, wanted) = (key("shared"), key("waited"));
+        let held = key("shared");
+        let wanted = key("waited");
         let guard = going_on.lock(held.as_str())?.with_lease(Lease::renewed(steady(fixture))).acquire().await?;
         let theirs = hold(fixture, &*stranger, &wanted).await?;
         let waiter = Waiter::start(Arc::clone(&shared), claim(fixture, &wanted, long(fixture))).await;
@@ -64,7 +67,8 @@ pub(super) fn trials(suite: &mut Suite) {
     // Session stores: closing the client ends its session, and a lock of that session goes to the next waiter. The
     // grant is dropped first, because a session does not end while it has a grant.
     suite.when(session, "close::a_lock_of_the_closed_session_goes_to_the_next_waiter", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let held = hold(fixture, &*ours, &key("session")).await?;
         let key = held.claim.key.clone();
         let waiter = Waiter::start(Arc::clone(&theirs), claim(fixture, &key, long(fixture))).await;

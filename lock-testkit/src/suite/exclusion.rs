@@ -53,7 +53,8 @@ async fn contend(client: Arc<dyn Backend>, claims: Vec<Claim>, counter: Arc<Coun
 
 /// Runs one contender for each mode on the same key. The current holders must admit every new holder.
 pub(super) async fn contend_in_modes(fixture: &dyn Fixture, modes: &[Mode]) -> Result<()> {
-    let (clients, key) = ([fixture.connect().await, fixture.connect().await], key("contend"));
+    let clients = [fixture.connect().await, fixture.connect().await];
+    let key = key("contend");
     let at_work = Arc::new(Mutex::new(Vec::new()));
     let mut contenders = JoinSet::new();
     for (client, &mode) in clients.iter().cycle().zip(modes) {

@@ -69,7 +69,8 @@ pub(super) fn trials(suite: &mut Suite) {
     // A new client's token is greater, however the previous lock ended, and although the previous client was closed.
     suite.when(fenced, "fencing::tokens_outlive_the_lock_and_its_clients", async |fixture| {
         let key = key("outlive");
-        let (mut last, mut end) = (0, "no lock yet");
+        let mut last = 0;
+        let mut end = "no lock yet";
         for next_end in ["a release", "a forced release", "an abandoned claim", "a release"] {
             let client = fixture.connect().await;
             let grant = hold(fixture, &*client, &key).await?;
@@ -113,7 +114,8 @@ pub(super) fn trials(suite: &mut Suite) {
     suite.when(server_clock, "fencing::a_new_name_gets_the_servers_time", async |fixture| {
         const YEAR_2020: u64 = 1_577_836_800_000_000;
         let client = fixture.connect().await;
-        let (before, keys) = (Moment::now(), [key("clock"), key("clock")]);
+        let before = Moment::now();
+        let keys = [key("clock"), key("clock")];
         let first = hold(fixture, &*client, &keys[0]).await?;
         let first_ended = Moment::now();
         let step = format!("token of the new name `{}`", keys[0]);

@@ -14,7 +14,8 @@ pub(super) fn trials(suite: &mut Suite) {
     let &mut Suite { entry, reentrant, checked_renewal, notified, .. } = suite;
 
     suite.always("force_release::the_lock_is_free_afterwards_and_a_free_lock_answers_not_held", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let held = hold(fixture, &*ours, &key("force")).await?;
         expect_force(&*theirs, &held.claim.key, "while it is held", Release::Released).await?;
         assert_free(fixture, &*theirs, &held.claim.key).await?;
@@ -22,7 +23,9 @@ pub(super) fn trials(suite: &mut Suite) {
     });
 
     suite.always("force_release::only_the_grant_that_was_seen_ends", async |fixture| {
-        let (ours, theirs, key) = (fixture.connect().await, fixture.connect().await, key("seen"));
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
+        let key = key("seen");
         let free = theirs.inspect(&key).await?;
         let first = hold(fixture, &*ours, &key).await?;
         let former = theirs.inspect(&key).await?;
@@ -47,7 +50,8 @@ pub(super) fn trials(suite: &mut Suite) {
 
     // The lease has ended, and no client has accessed the lock since.
     suite.when(entry, "force_release::a_lock_whose_lease_has_ended_answers_not_held", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let held = hold_until_it_ends(fixture, &*ours, &key("untouched")).await?;
         let when = "after its lease has ended, without an access since";
         expect_force(&*theirs, &held.claim.key, when, Release::NotHeld).await?;
@@ -55,7 +59,8 @@ pub(super) fn trials(suite: &mut Suite) {
     });
 
     suite.when(checked_renewal, "force_release::the_former_holders_renewal_answers_lost", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let held = hold(fixture, &*ours, &key("found")).await?;
         expect_force(&*theirs, &held.claim.key, "while it is held", Release::Released).await?;
         let step = format!("renewal of `{}` after a forced release", held.claim.key);
@@ -81,7 +86,8 @@ pub(super) fn trials(suite: &mut Suite) {
 
     // Re-entrant: all holds of the owner end.
     suite.when(reentrant, "force_release::it_ends_every_hold_of_a_reentrant_lock", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let outer = hold(fixture, &*ours, &key("every")).await?;
         let inner = take(&*ours, &another(&outer.claim)).await?;
         expect_force(&*theirs, &outer.claim.key, "while it is held", Release::Released).await?;

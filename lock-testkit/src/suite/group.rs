@@ -19,7 +19,8 @@ use super::trial::Suite;
 
 pub(super) fn trials(suite: &mut Suite) {
     suite.always("group::a_mode_that_the_backend_lacks_is_refused_and_leaves_nothing", async |fixture| {
-        let (locks, key) = (locks(fixture).await, key("lacks"));
+        let locks = locks(fixture).await;
+        let key = key("lacks");
         for mode in [Mode::Shared, permit(2)] {
             let answer =
                 locks.lock(&key)?.with_mode(mode).with_lease(Lease::renewed(long(fixture))).try_acquire().await;
@@ -57,7 +58,8 @@ pub(super) fn trials(suite: &mut Suite) {
 
 /// Two clients, and a hold of each on a new key.
 async fn two_holds(fixture: &dyn Fixture, mode: Mode) -> Result<([Arc<dyn Backend>; 2], LockKey, [Grant; 2])> {
-    let (clients, key) = ([fixture.connect().await, fixture.connect().await], key("group"));
+    let clients = [fixture.connect().await, fixture.connect().await];
+    let key = key("group");
     let holds = [hold_as(fixture, &*clients[0], &key, mode).await?, hold_as(fixture, &*clients[1], &key, mode).await?];
     Ok((clients, key, holds))
 }
@@ -76,7 +78,9 @@ async fn no_writer_enters_until_the_last_hold_is_released(fixture: &dyn Fixture,
 }
 
 async fn none_is_granted_beside_a_writer(fixture: &dyn Fixture, mode: Mode) -> Result<()> {
-    let (ours, theirs, key) = (fixture.connect().await, fixture.connect().await, key("writer"));
+    let ours = fixture.connect().await;
+    let theirs = fixture.connect().await;
+    let key = key("writer");
     let writer = hold(fixture, &*ours, &key).await?;
     assert_refused(fixture, &*theirs, &key, mode, "beside a writer").await?;
     expect(format!("holders in an inspect of `{key}` with a writer"), &theirs.inspect(&key).await?.holders, &None);
@@ -85,7 +89,8 @@ async fn none_is_granted_beside_a_writer(fixture: &dyn Fixture, mode: Mode) -> R
 }
 
 async fn one_release_of_a_writer_admits_all_that_fit(fixture: &dyn Fixture, mode: Mode) -> Result<()> {
-    let (clients, key) = ([fixture.connect().await, fixture.connect().await], key("admit"));
+    let clients = [fixture.connect().await, fixture.connect().await];
+    let key = key("admit");
     let writer = hold(fixture, &*clients[0], &key).await?;
     let mut waiters = Vec::new();
     for client in [&clients[0], &clients[1], &clients[1]] {
@@ -117,7 +122,9 @@ async fn a_waiting_writer_follows_the_last_release(fixture: &dyn Fixture, mode: 
 }
 
 async fn a_stopped_waiter_leaves_nothing(fixture: &dyn Fixture, mode: Mode) -> Result<()> {
-    let (ours, theirs, key) = (fixture.connect().await, fixture.connect().await, key("stopped"));
+    let ours = fixture.connect().await;
+    let theirs = fixture.connect().await;
+    let key = key("stopped");
     let writer = hold(fixture, &*ours, &key).await?;
     let first = Waiter::start(Arc::clone(&theirs), claim_as(fixture, &key, mode)).await;
     let second = Waiter::start(Arc::clone(&theirs), claim_as(fixture, &key, mode)).await;
@@ -142,7 +149,9 @@ async fn abandon_ends_one_hold(fixture: &dyn Fixture, mode: Mode) -> Result<()> 
 }
 
 async fn a_batch_renews_each_hold_and_no_released_one(fixture: &dyn Fixture, mode: Mode) -> Result<()> {
-    let (client, other, key) = (fixture.connect().await, key("other"), key("batch"));
+    let client = fixture.connect().await;
+    let other = key("other");
+    let key = key("batch");
     let grants = [
         hold_as(fixture, &*client, &key, mode).await?,
         hold(fixture, &*client, &other).await?,
@@ -190,7 +199,9 @@ async fn force_release_ends_all_holds_and_none_returns(fixture: &dyn Fixture, mo
 
 /// Through `Locks`, so it also applies to a store whose entries end with a session.
 async fn guards_of_one_process_hold_together_and_end_alone(fixture: &dyn Fixture, mode: Mode) -> Result<()> {
-    let (locks, others, key) = (locks(fixture).await, fixture.connect().await, key("guards"));
+    let locks = locks(fixture).await;
+    let others = fixture.connect().await;
+    let key = key("guards");
     let lock = locks.lock(&key)?.with_mode(mode).with_lease(Lease::renewed(long(fixture)));
     let step = format!("acquire of `{key}` ({mode}) with an owner");
     expect_error(step, lock.clone().with_owner(&Owner::random()).try_acquire().await, ErrorKind::Unsupported);
@@ -224,13 +235,15 @@ async fn a_repeated_claim_counts_once(fixture: &dyn Fixture, mode: Mode) -> Resu
 }
 
 async fn tokens_lie_between_those_of_the_writers(fixture: &dyn Fixture, mode: Mode) -> Result<()> {
-    let (client, key) = (fixture.connect().await, key("tokens"));
+    let client = fixture.connect().await;
+    let key = key("tokens");
     let mut earlier = None;
     for modes in [&[Mode::Exclusive][..], &[mode; 3], &[Mode::Exclusive], &[mode], &[Mode::Exclusive]] {
         let mut grants = Vec::new();
         for &mode in modes {
             let grant = hold_as(fixture, &*client, &key, mode).await?;
-            let (step, token) = (format!("token of `{key}` ({mode})"), grant.fencing_token);
+            let step = format!("token of `{key}` ({mode})");
+            let token = grant.fencing_token;
             expect_so(step, token > earlier, format!("more than {earlier:?}"), token);
             grants.push(grant);
         }
@@ -243,7 +256,9 @@ async fn tokens_lie_between_those_of_the_writers(fixture: &dyn Fixture, mode: Mo
 }
 
 async fn a_hold_ends_with_its_own_ttl_while_another_is_renewed(fixture: &dyn Fixture, mode: Mode) -> Result<()> {
-    let (ours, theirs, key) = (fixture.connect().await, fixture.connect().await, key("own-ttl"));
+    let ours = fixture.connect().await;
+    let theirs = fixture.connect().await;
+    let key = key("own-ttl");
     let staying = hold_as(fixture, &*ours, &key, mode).await?;
     let ending = take(&*theirs, &claim(fixture, &key, short(fixture)).with_mode(mode)).await?;
     // The store's ttl started before now. The extra time is for clocks that count coarsely or run slow.
@@ -260,7 +275,9 @@ async fn a_hold_ends_with_its_own_ttl_while_another_is_renewed(fixture: &dyn Fix
 
 /// A later hold with a shorter ttl must not shorten the group either.
 async fn a_renewal_keeps_writers_out_for_its_ttl(fixture: &dyn Fixture, mode: Mode) -> Result<()> {
-    let (ours, theirs, key) = (fixture.connect().await, fixture.connect().await, key("renewed"));
+    let ours = fixture.connect().await;
+    let theirs = fixture.connect().await;
+    let key = key("renewed");
     let held = take(&*ours, &claim(fixture, &key, steady(fixture)).with_mode(mode)).await?;
     renew(&*ours, &held, long(fixture)).await?;
     tokio::time::sleep(held.ttl + Duration::from_millis(50)).await;
@@ -272,7 +289,9 @@ async fn a_renewal_keeps_writers_out_for_its_ttl(fixture: &dyn Fixture, mode: Mo
 }
 
 async fn the_group_ends_with_the_holds_that_are_left(fixture: &dyn Fixture, mode: Mode) -> Result<()> {
-    let (ours, theirs, key) = (fixture.connect().await, fixture.connect().await, key("left"));
+    let ours = fixture.connect().await;
+    let theirs = fixture.connect().await;
+    let key = key("left");
     let longer = hold_as(fixture, &*ours, &key, mode).await?;
     let shorter = take(&*theirs, &claim(fixture, &key, short(fixture)).with_mode(mode)).await?;
     release_held(&*ours, &longer).await?;

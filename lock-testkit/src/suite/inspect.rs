@@ -15,7 +15,8 @@ pub(super) fn trials(suite: &mut Suite) {
     // Checks whether the lock is held, and that everything else that the store reports is correct. Another client
     // inspects the lock, after a renewal and a failed attempt. The label has the maximum length.
     suite.always("inspect::it_reports_whether_the_lock_is_held_and_what_the_store_knows", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let label = "é".repeat(Options::MAX_LABEL_LEN / 2);
         let claim = claim(fixture, &key("look"), long(fixture)).with_label(label.as_str());
         let step = format!("inspect of `{}`", claim.key);
@@ -47,7 +48,8 @@ pub(super) fn trials(suite: &mut Suite) {
     });
 
     suite.always("inspect::it_counts_the_waiters_or_omits_their_number", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let held = hold(fixture, &*ours, &key("count")).await?;
         // A waiter may report that it waits before the store counts it, and its subscription may outlast the wait.
         let counted = async |count| {

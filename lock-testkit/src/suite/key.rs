@@ -41,7 +41,8 @@ pub(super) fn trials(suite: &mut Suite) {
     // A pattern match or a case-insensitive comparison could confuse these names. Inspecting or force-releasing a free
     // name must not affect a similar name.
     suite.always("key::a_free_name_is_not_confused_with_a_similar_one", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let root = nonce();
         for (free, held) in [("_", "x"), ("%", "xyz"), ("*", "xyz"), ("?", "x"), ("[x]", "x"), ("a", "ab"), ("A", "a")]
         {

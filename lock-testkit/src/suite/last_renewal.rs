@@ -17,7 +17,8 @@ pub(super) fn trials(suite: &mut Suite) {
 
     // The lease was much longer before. The client is closed and dropped, as at the end of its process.
     suite.when(outlives_client, "last_renewal::the_lock_outlives_its_client_for_exactly_the_ttl", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let held = hold(fixture, &*ours, &key("left")).await?;
         let key = held.claim.key.clone();
         let renewal = renew_last(&*ours, &held, steady(fixture)).await?;
@@ -29,8 +30,10 @@ pub(super) fn trials(suite: &mut Suite) {
 
     // The client had a fixed lease, and stays in use.
     suite.when(outlives_client, "last_renewal::it_can_lengthen_a_fixed_lease", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
-        let (ttl, longer) = (steady(fixture), steady(fixture) + short(fixture));
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
+        let ttl = steady(fixture);
+        let longer = steady(fixture) + short(fixture);
         let held = take(&*ours, &claim(fixture, &key("longer"), ttl)).await?;
         for last_ttl in [longer, ttl] {
             // `Locks` repeats a last renewal after a lost reply, with the time that is left.
@@ -44,7 +47,8 @@ pub(super) fn trials(suite: &mut Suite) {
 
     // `Locks` does this if the reply to the last renewal was lost and the delay has passed meanwhile.
     suite.when(outlives_client, "last_renewal::the_grant_can_still_be_released", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let held = hold(fixture, &*ours, &key("early")).await?;
         renew_last(&*ours, &held, long(fixture) * 2).await?;
         release_held(&*ours, &held).await?;
@@ -52,7 +56,8 @@ pub(super) fn trials(suite: &mut Suite) {
     });
 
     suite.when(outlives_client, "last_renewal::a_waiter_gets_the_lock_when_the_ttl_is_over", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let held = hold(fixture, &*ours, &key("next")).await?;
         let waiter = Waiter::start(Arc::clone(&theirs), claim(fixture, &held.claim.key, long(fixture))).await;
         let renewal = renew_last(&*ours, &held, steady(fixture)).await?;
@@ -64,7 +69,8 @@ pub(super) fn trials(suite: &mut Suite) {
         outlives_client && reentrant,
         "last_renewal::the_owners_other_holds_do_not_end_earlier",
         async |fixture| {
-            let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+            let ours = fixture.connect().await;
+            let theirs = fixture.connect().await;
             let outer = hold(fixture, &*ours, &key("nested")).await?;
             let inner = take(&*ours, &another(&outer.claim)).await?;
             let renewal = renew_last(&*ours, &inner, short(fixture)).await?;
@@ -77,9 +83,12 @@ pub(super) fn trials(suite: &mut Suite) {
 
     // If the store cannot keep the lock, `Locks` does.
     suite.always("last_renewal::a_delayed_release_frees_the_lock_after_the_delay", async |fixture| {
-        let (locks, others) = (locks(fixture).await, fixture.connect().await);
+        let locks = locks(fixture).await;
+        let others = fixture.connect().await;
         let guard = locks.lock(key("later"))?.with_lease(Lease::renewed(long(fixture))).acquire().await?;
-        let (key, delay, start) = (guard.key().clone(), steady(fixture), Moment::now());
+        let key = guard.key().clone();
+        let delay = steady(fixture);
+        let start = Moment::now();
         let ended = async {
             let released = guard.release_after(delay).await?;
             locks.shutdown().await.map(|()| released)

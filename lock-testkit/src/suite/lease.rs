@@ -24,7 +24,8 @@ pub(super) fn trials(suite: &mut Suite) {
         ] {
             let before = Moment::now();
             let guard = take(&locks, &key("deadline"), Lease::fixed(ttl)).await?;
-            let (earliest, latest) = (deadline(before, ttl), deadline(Moment::now(), ttl));
+            let earliest = deadline(before, ttl);
+            let latest = deadline(Moment::now(), ttl);
             let found = guard.deadline();
             let step = format!("deadline of `{}` with a ttl of {ttl:?}", guard.key());
             let wanted = format!("{:?} to {:?} from now", earliest.remaining(), latest.remaining());
@@ -51,7 +52,8 @@ pub(super) fn trials(suite: &mut Suite) {
     });
 
     suite.always("lease::a_fixed_one_ends_by_itself", async |fixture| {
-        let (locks, others) = (locks(fixture).await, fixture.connect().await);
+        let locks = locks(fixture).await;
+        let others = fixture.connect().await;
         let guard = take(&locks, &key("fixed"), Lease::fixed(short(fixture))).await?;
         let end = guard.deadline();
         expect_loss(&guard, short(fixture) + MARGIN, LossReason::Expired).await;
@@ -62,7 +64,8 @@ pub(super) fn trials(suite: &mut Suite) {
     });
 
     suite.always("lease::a_renewed_one_outlives_several_ttls", async |fixture| {
-        let (locks, others) = (locks(fixture).await, fixture.connect().await);
+        let locks = locks(fixture).await;
+        let others = fixture.connect().await;
         let ttl = steady(fixture);
         let guard = take(&locks, &key("renewed"), Lease::renewed(ttl)).await?;
         let first = guard.deadline();
@@ -78,7 +81,8 @@ pub(super) fn trials(suite: &mut Suite) {
     });
 
     suite.when(entry, "lease::extending_replaces_it_and_never_adds", async |fixture| {
-        let (locks, others) = (locks(fixture).await, fixture.connect().await);
+        let locks = locks(fixture).await;
+        let others = fixture.connect().await;
         let ttl = steady(fixture);
         let guard = take(&locks, &key("extend"), Lease::fixed(ttl)).await?;
         for _ in 0..10 {
@@ -94,7 +98,8 @@ pub(super) fn trials(suite: &mut Suite) {
     });
 
     suite.when(entry, "lease::an_extended_one_is_longer", async |fixture| {
-        let (locks, others) = (locks(fixture).await, fixture.connect().await);
+        let locks = locks(fixture).await;
+        let others = fixture.connect().await;
         let guard = take(&locks, &key("extended"), Lease::fixed(steady(fixture))).await?;
         let before = guard.deadline();
         guard.extend(long(fixture)).await?;
@@ -108,7 +113,8 @@ pub(super) fn trials(suite: &mut Suite) {
 
     // `Locks` shortens a lease locally: the deadline moves at once, and `Locks` releases the lock when it passes.
     suite.when(entry, "lease::a_shortened_one_ends_early_and_is_released", async |fixture| {
-        let (locks, others) = (locks(fixture).await, fixture.connect().await);
+        let locks = locks(fixture).await;
+        let others = fixture.connect().await;
         let guard = take(&locks, &key("shorten"), Lease::fixed(long(fixture))).await?;
         guard.extend(short(fixture)).await?;
         expect_at_most(&guard, short(fixture));
@@ -118,7 +124,8 @@ pub(super) fn trials(suite: &mut Suite) {
 
     // A lost lock stays lost: extending it returns an error, and does not acquire the lock again.
     suite.always("lease::extending_a_lost_one_does_not_revive_it", async |fixture| {
-        let (locks, others) = (locks(fixture).await, fixture.connect().await);
+        let locks = locks(fixture).await;
+        let others = fixture.connect().await;
         let guard = take(&locks, &key("revive"), Lease::fixed(short(fixture))).await?;
         expect_loss(&guard, short(fixture) + MARGIN, LossReason::Expired).await;
         let next = hold_soon(fixture, &*others, guard.key(), short(fixture) + MARGIN).await?;
@@ -129,7 +136,8 @@ pub(super) fn trials(suite: &mut Suite) {
     });
 
     suite.always("lease::a_ttl_out_of_range_is_refused_and_changes_nothing", async |fixture| {
-        let (locks, others) = (locks(fixture).await, fixture.connect().await);
+        let locks = locks(fixture).await;
+        let others = fixture.connect().await;
         let lock = locks.lock(key("out"))?;
         let below = fixture.guarantees().min_ttl.saturating_sub(Duration::from_nanos(1));
         for ttl in [Duration::ZERO, below, Duration::MAX] {
@@ -154,7 +162,8 @@ pub(super) fn trials(suite: &mut Suite) {
 
     // A former holder releases a lock that another client now holds. The new holder keeps it.
     suite.when(checked_release && entry, "lease::an_old_guard_leaves_the_new_holder_alone", async |fixture| {
-        let (locks, others) = (locks(fixture).await, fixture.connect().await);
+        let locks = locks(fixture).await;
+        let others = fixture.connect().await;
         let old = take(&locks, &key("zombie"), Lease::fixed(short(fixture))).await?;
         let next = hold_soon(fixture, &*others, old.key(), short(fixture) + MARGIN).await?;
         let step = format!("release of the guard of `{}` after another has taken it", old.key());
@@ -173,7 +182,8 @@ pub(super) fn trials(suite: &mut Suite) {
     // Without an owner check, `Locks` sends the former holder's release, and the store releases the new holder's
     // lock.
     suite.when(!checked_release && entry, "lease::unchecked_an_old_guard_frees_the_new_holder", async |fixture| {
-        let (locks, others) = (locks(fixture).await, fixture.connect().await);
+        let locks = locks(fixture).await;
+        let others = fixture.connect().await;
         let old = take(&locks, &key("blind"), Lease::fixed(short(fixture))).await?;
         let next = hold_soon(fixture, &*others, old.key(), short(fixture) + MARGIN).await?;
         assert_held(fixture, &*others, &next.claim.key).await?;
@@ -182,7 +192,8 @@ pub(super) fn trials(suite: &mut Suite) {
     });
 
     suite.when(checked_renewal, "lease::a_forced_release_is_a_loss", async |fixture| {
-        let (locks, others) = (locks(fixture).await, fixture.connect().await);
+        let locks = locks(fixture).await;
+        let others = fixture.connect().await;
         let guard = take(&locks, &key("forced"), Lease::renewed(steady(fixture))).await?;
         expect_force(&*others, guard.key(), "while it is held", Release::Released).await?;
         expect_loss(&guard, steady(fixture) + MARGIN, LossReason::NotHeld).await;
@@ -191,7 +202,8 @@ pub(super) fn trials(suite: &mut Suite) {
 
     // The keeper renews in batches. The loss of one lock does not affect the others.
     suite.when(checked_renewal, "lease::one_loss_does_not_end_the_others", async |fixture| {
-        let (locks, others) = (locks(fixture).await, fixture.connect().await);
+        let locks = locks(fixture).await;
+        let others = fixture.connect().await;
         let ttl = steady(fixture);
         let mut guards = Vec::new();
         for _ in 0..8 {
@@ -220,7 +232,8 @@ pub(super) fn trials(suite: &mut Suite) {
     });
 
     suite.always("lease::run_releases_and_is_cancelled_by_loss", async |fixture| {
-        let (locks, others) = (locks(fixture).await, fixture.connect().await);
+        let locks = locks(fixture).await;
+        let others = fixture.connect().await;
         let lock = locks.lock(key("run"))?;
         let value =
             lock.run(async |guard| (guard.is_held(), assert_held(fixture, &*others, guard.key()).await)).await?;

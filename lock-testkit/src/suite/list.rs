@@ -22,7 +22,8 @@ pub(super) fn trials(suite: &mut Suite) {
     suite.always(
         "list::every_held_key_that_begins_with_the_prefix_byte_for_byte_is_listed_once",
         async move |fixture| {
-            let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+            let ours = fixture.connect().await;
+            let theirs = fixture.connect().await;
             let root = nonce();
             let prefixes = STEMS.map(|stem| format!("{root}{stem}/"));
             let inside = prefixes.iter().flat_map(|prefix| INSIDE.map(|name| format!("{prefix}{name}")));
@@ -65,7 +66,8 @@ pub(super) fn trials(suite: &mut Suite) {
 
     // The lease has ended, and no client has accessed the lock since.
     suite.when(entry, "list::a_lock_whose_lease_has_ended_is_not_listed", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let prefix = nonce();
         hold_until_it_ends(fixture, &*ours, &LockKey::new(&prefix)?).await?;
         let listed = names(&*theirs, &prefix).await?.unwrap_or_default();
@@ -88,8 +90,8 @@ fn expect_names(prefix: &str, when: &str, listed: &[String], wanted: &BTreeSet<S
     let step = format!("list of `{prefix}` {when}");
     let found: BTreeSet<_> = listed.iter().cloned().collect();
     expect_so(&step, found.len() == listed.len(), "each key once", listed);
-    let (more, less): (Vec<_>, Vec<_>) =
-        (found.difference(wanted).take(3).collect(), wanted.difference(&found).take(3).collect());
+    let more: Vec<_> = found.difference(wanted).take(3).collect();
+    let less: Vec<_> = wanted.difference(&found).take(3).collect();
     expect_so(&step, more.is_empty(), "no key but those that are held and begin with it", more);
     expect_so(step, less.is_empty(), "every key that is held and begins with it", format!("none of {less:?}"));
 }

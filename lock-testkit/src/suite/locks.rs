@@ -26,7 +26,8 @@ pub(super) fn trials(suite: &mut Suite) {
         }
         let mut contenders = JoinSet::new();
         for contender in 0..CONTENDERS {
-            let (lock, counter) = (programs[contender / 2].lock(&key)?, Arc::clone(&counter));
+            let lock = programs[contender / 2].lock(&key)?;
+            let counter = Arc::clone(&counter);
             contenders.spawn(async move {
                 for _ in 0..ROUNDS {
                     let guard = lock.acquire().await?;
@@ -44,7 +45,8 @@ pub(super) fn trials(suite: &mut Suite) {
     });
 
     suite.always("locks::a_try_does_not_wait", async |fixture| {
-        let (ours, theirs) = (locks(fixture).await, locks(fixture).await);
+        let ours = locks(fixture).await;
+        let theirs = locks(fixture).await;
         let key = key("try");
         let guard = try_free(&ours, &key).await?;
         for locks in [&ours, &theirs] {
@@ -57,7 +59,8 @@ pub(super) fn trials(suite: &mut Suite) {
 
     // The error reports contention and not a failure. Afterwards the wait leaves nothing behind.
     suite.always("locks::a_limit_ends_the_wait_with_timed_out", async |fixture| {
-        let (locks, others) = (locks(fixture).await, fixture.connect().await);
+        let locks = locks(fixture).await;
+        let others = fixture.connect().await;
         let held = hold(fixture, &*others, &key("limit")).await?;
         let lock = locks.lock(&held.claim.key)?;
         // The store must have answered within the timeout; otherwise the error rightly reports an outage.
@@ -90,7 +93,8 @@ pub(super) fn trials(suite: &mut Suite) {
     // The waits are dropped at different moments: just after the first poll, during a request, and while waiting in the
     // queue.
     suite.always("locks::a_dropped_wait_leaves_nothing", async move |fixture| {
-        let (locks, others) = (locks(fixture).await, fixture.connect().await);
+        let locks = locks(fixture).await;
+        let others = fixture.connect().await;
         let lock = locks.lock(key("drop"))?.with_lease(Lease::renewed(long(fixture)));
         for polls in (0..40).filter(|polls| *polls < 5 || polls % stride == 0) {
             drop_after(polls, lock.acquire()).await;
@@ -111,7 +115,8 @@ pub(super) fn trials(suite: &mut Suite) {
     });
 
     suite.always("locks::a_dropped_guard_frees", async |fixture| {
-        let (locks, others) = (locks(fixture).await, fixture.connect().await);
+        let locks = locks(fixture).await;
+        let others = fixture.connect().await;
         let guard = locks.lock(key("guard"))?.with_lease(Lease::renewed(long(fixture))).acquire().await?;
         let key = guard.key().clone();
         drop(guard);
@@ -119,7 +124,8 @@ pub(super) fn trials(suite: &mut Suite) {
     });
 
     suite.always("locks::shutdown_releases_everything", async |fixture| {
-        let (locks, others) = (locks(fixture).await, fixture.connect().await);
+        let locks = locks(fixture).await;
+        let others = fixture.connect().await;
         let mut guards = Vec::new();
         for _ in 0..4 {
             guards.push(locks.lock(key("shutdown"))?.with_lease(Lease::renewed(long(fixture))).acquire().await?);
@@ -137,7 +143,8 @@ pub(super) fn trials(suite: &mut Suite) {
 
     // Re-entrant: each guard is one hold, and the lock is free when the last guard is released.
     suite.when(reentrant, "locks::an_owner_enters_again_and_each_guard_counts", async |fixture| {
-        let (locks, others) = (locks(fixture).await, fixture.connect().await);
+        let locks = locks(fixture).await;
+        let others = fixture.connect().await;
         let lock = locks.lock(key("owner"))?.with_owner(&Owner::random());
         let outer = lock.acquire().await?;
         let inner = expect_some(format!("re-entry of `{}`", lock.key()), lock.try_acquire().await?, "a guard");
@@ -151,7 +158,8 @@ pub(super) fn trials(suite: &mut Suite) {
     });
 
     suite.when(!reentrant, "locks::an_owner_is_unsupported", async |fixture| {
-        let (locks, others) = (locks(fixture).await, fixture.connect().await);
+        let locks = locks(fixture).await;
+        let others = fixture.connect().await;
         let lock = locks.lock(key("unsupported"))?.with_owner(&Owner::random());
         let step = format!("acquire of `{}` for a named owner, without support for re-entry", lock.key());
         expect_error(&step, lock.acquire().await, ErrorKind::Unsupported);
@@ -162,7 +170,8 @@ pub(super) fn trials(suite: &mut Suite) {
 
     // The holder's program vanishes: it never renews its claim, and no other client is notified.
     suite.when(entry, "locks::a_vanished_holder_does_not_block", async |fixture| {
-        let (locks, others) = (locks(fixture).await, fixture.connect().await);
+        let locks = locks(fixture).await;
+        let others = fixture.connect().await;
         let held = take(&*others, &claim(fixture, &key("gone"), short(fixture))).await?;
         let guard = locks.lock(&held.claim.key)?.acquire_within(held.ttl + MARGIN).await?;
         expect(format!("is_held of `{}` just after its acquire", guard.key()), &guard.is_held(), &true);
@@ -172,7 +181,8 @@ pub(super) fn trials(suite: &mut Suite) {
     // A released lock is never renewed again. So another client's lease ends on time, without a renewal from the former
     // holder.
     suite.when(entry, "locks::no_renewal_follows_a_release", async move |fixture| {
-        let (locks, others) = (locks(fixture).await, fixture.connect().await);
+        let locks = locks(fixture).await;
+        let others = fixture.connect().await;
         let lock = locks.lock(key("silence"))?.with_lease(Lease::renewed(steady(fixture)));
         for _ in 0..50 / stride {
             release_guard(lock.acquire().await?).await?;

@@ -18,7 +18,8 @@ pub(super) fn trials(suite: &mut Suite) {
     suite.when(permits, "permit::they_reach_the_size_and_never_exceed_it", async |fixture| {
         let clients = [fixture.connect().await, fixture.connect().await];
         for size in [1, 3] {
-            let (key, mode) = (key("size"), permit(size));
+            let key = key("size");
+            let mode = permit(size);
             let mut holds = Vec::new();
             for client in clients.iter().cycle().take(size) {
                 holds.push((client, hold_as(fixture, &**client, &key, mode).await?));
@@ -33,7 +34,8 @@ pub(super) fn trials(suite: &mut Suite) {
     });
 
     suite.when(permits, "permit::each_claim_applies_its_own_size", async |fixture| {
-        let (client, key) = (fixture.connect().await, key("sizes"));
+        let client = fixture.connect().await;
+        let key = key("sizes");
         let mut holds = Vec::new();
         for (size, fitting) in [(3, 3), (5, 2), (2, 0)] {
             for _ in 0..fitting {
@@ -50,9 +52,11 @@ pub(super) fn trials(suite: &mut Suite) {
     });
 
     suite.when(permits, "permit::the_release_of_any_hold_admits_a_waiter", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         for released in 0..3 {
-            let (key, mode) = (key("any"), permit(3));
+            let key = key("any");
+            let mode = permit(3);
             let mut holds = Vec::new();
             for _ in 0..3 {
                 holds.push(hold_as(fixture, &*ours, &key, mode).await?);
@@ -66,7 +70,9 @@ pub(super) fn trials(suite: &mut Suite) {
 
     // The first permit stays held, so the waiters must pass the second one on among themselves.
     suite.when(permits, "permit::one_release_admits_one_of_two_waiters", async |fixture| {
-        let (ours, theirs, key) = (fixture.connect().await, fixture.connect().await, key("one"));
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
+        let key = key("one");
         let _staying = hold_as(fixture, &*ours, &key, permit(2)).await?;
         let leaving = hold_as(fixture, &*ours, &key, permit(2)).await?;
         let one = Waiter::start(Arc::clone(&theirs), claim_as(fixture, &key, permit(2))).await;
@@ -81,18 +87,22 @@ pub(super) fn trials(suite: &mut Suite) {
 
     // The holder neither renews nor releases its permit, and another keeps the group alive.
     suite.when(permits && entry, "permit::a_waiter_gets_one_after_its_ttl_and_not_before", async |fixture| {
-        let (ours, theirs, key) = (fixture.connect().await, fixture.connect().await, key("crash"));
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
+        let key = key("crash");
         let _staying = hold_as(fixture, &*ours, &key, permit(2)).await?;
         let dead = take(&*ours, &claim(fixture, &key, steady(fixture)).with_mode(permit(2))).await?;
         let waiter = Waiter::start(Arc::clone(&theirs), claim_as(fixture, &key, permit(2))).await;
         let grant = waiter.granted_after(dead.ttl).await?;
-        let (step, early) = (format!("wait for a permit of `{key}`"), deadline(dead.sent_at, dead.ttl).remaining());
+        let step = format!("wait for a permit of `{key}`");
+        let early = deadline(dead.sent_at, dead.ttl).remaining();
         expect_so(step, early.is_zero(), "no grant before the holder's deadline", format!("one {early:?} early"));
         release_held(&*theirs, &grant).await
     });
 
     suite.when(permits, "permit::the_largest_size_is_granted_and_a_larger_one_refused", async |fixture| {
-        let (client, key) = (fixture.connect().await, key("largest"));
+        let client = fixture.connect().await;
+        let key = key("largest");
         release_held(&*client, &hold_as(fixture, &*client, &key, permit(Mode::MAX_PERMITS)).await?).await?;
         let larger = claim_as(fixture, &key, Mode::from_stored_size(Some(1_001)));
         let step = format!("acquire of `{key}` ({})", larger.mode);

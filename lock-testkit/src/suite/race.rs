@@ -79,7 +79,8 @@ pub(super) fn trials(suite: &mut Suite) {
 /// A keeper stalls before or during a renewal. The next keeper extends the lease, or the holder sets a long delay for
 /// its release. Then the first keeper goes on.
 async fn an_overtaken_renewal_does_not_shorten_the_lease(fixture: &dyn Fixture, mode: Mode) -> Result<()> {
-    let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+    let ours = fixture.connect().await;
+    let theirs = fixture.connect().await;
     let hold_for = async |ttl| take(&*ours, &claim(fixture, &key("overtaken"), ttl).with_mode(mode)).await;
     // If the store does not report the remaining time, the trial must wait until a shortened lease would have ended.
     let probe = hold_for(long(fixture)).await?;
@@ -116,7 +117,8 @@ async fn an_overtaken_renewal_does_not_shorten_the_lease(fixture: &dyn Fixture, 
         tokio::time::sleep(ttl + fixture.expiry_lag() + Duration::from_millis(200)).await;
     }
     for (held, deadline) in extended {
-        let (seen, promised) = (theirs.inspect(&held.claim.key).await?, deadline.remaining());
+        let seen = theirs.inspect(&held.claim.key).await?;
+        let promised = deadline.remaining();
         // The allowance is for a store that rounds the remaining time down.
         let is_kept = seen.held && seen.remaining.is_none_or(|remaining| remaining + ttl / 2 > promised);
         let step = format!("inspect of `{}` after an extension has overtaken a renewal for {ttl:?}", held.claim.key);
@@ -133,7 +135,8 @@ async fn pause_at_each_wait<T>(
     name: &str,
     call: impl AsyncFn(&dyn Backend, &Grant) -> Result<T>,
 ) -> Result<()> {
-    let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+    let ours = fixture.connect().await;
+    let theirs = fixture.connect().await;
     for waits in 1..=MOST_WAITS {
         let key = key("paused");
         let old = hold(fixture, &*ours, &key).await?;

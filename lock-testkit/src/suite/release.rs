@@ -16,7 +16,8 @@ pub(super) fn trials(suite: &mut Suite) {
     let &mut Suite { entry, reentrant, checked_release, .. } = suite;
 
     suite.always("release::it_frees_its_own_lock_and_wakes_a_waiter", async |fixture| {
-        let (ours, theirs): (Arc<dyn Backend>, _) = (fixture.connect().await, fixture.connect().await);
+        let ours: Arc<dyn Backend> = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let held = hold(fixture, &*ours, &key("release")).await?;
         let waiter = Waiter::start(Arc::clone(&theirs), claim(fixture, &held.claim.key, long(fixture))).await;
         release_held(&*ours, &held).await?;
@@ -29,7 +30,8 @@ pub(super) fn trials(suite: &mut Suite) {
     // The holder's lease has ended, and another client has the lock. The late release answers "not held", and changes
     // nothing.
     suite.when(checked_release && entry, "release::a_lock_that_another_has_taken_is_left_alone", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let old = hold_shortly(fixture, &*ours, &key("late")).await?;
         let next = hold_soon(fixture, &*theirs, &old.claim.key, old.ttl + MARGIN).await?;
         expect_release(&*ours, &old, "after its lease has ended and another has taken it", Release::NotHeld).await?;
@@ -41,7 +43,8 @@ pub(super) fn trials(suite: &mut Suite) {
     // The lease has ended, and no client has accessed the lock since. A store that detects ended leases only on access
     // must detect it now.
     suite.when(checked_release && entry, "release::a_lock_whose_lease_has_ended_answers_not_held", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let old = hold_until_it_ends(fixture, &*ours, &key("untouched")).await?;
         let when = "after its lease has ended, without an access since";
         expect_release(&*ours, &old, when, Release::NotHeld).await?;
@@ -50,7 +53,8 @@ pub(super) fn trials(suite: &mut Suite) {
 
     // Without an owner check, the late release releases the lock of the current holder.
     suite.when(!checked_release && entry, "release::unchecked_it_frees_the_lock_of_another", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let old = hold_shortly(fixture, &*ours, &key("mine")).await?;
         hold_soon(fixture, &*theirs, &old.claim.key, old.ttl + MARGIN).await?;
         assert_held(fixture, &*ours, &old.claim.key).await?;
@@ -67,7 +71,8 @@ pub(super) fn trials(suite: &mut Suite) {
     });
 
     suite.when(checked_release, "release::a_second_one_changes_nothing", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let old = hold(fixture, &*ours, &key("replay")).await?;
         release_held(&*ours, &old).await?;
         let next = hold(fixture, &*theirs, &old.claim.key).await?;
@@ -78,7 +83,8 @@ pub(super) fn trials(suite: &mut Suite) {
 
     // Re-entrant: repeating a release ends only one hold, and the other hold remains.
     suite.when(reentrant, "release::one_ends_one_hold_of_a_reentrant_lock", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let outer = hold(fixture, &*ours, &key("holds")).await?;
         let inner = take(&*ours, &another(&outer.claim)).await?;
         release_held(&*ours, &inner).await?;
@@ -90,7 +96,8 @@ pub(super) fn trials(suite: &mut Suite) {
 
     // Re-entrant: releasing the inner hold does not change the lease of the outer hold.
     suite.when(reentrant && entry, "release::one_of_an_inner_hold_does_not_touch_the_lease", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let outer = hold_shortly(fixture, &*ours, &key("inner")).await?;
         let inner = take(&*ours, &another(&outer.claim)).await?;
         let _ended_in_time_or_not = ours.release(&inner).await?;
@@ -99,7 +106,8 @@ pub(super) fn trials(suite: &mut Suite) {
 
     // One owner has two locks. Ending one of them in any way does not affect the other.
     suite.always("release::the_owners_other_lock_remains", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let other = hold(fixture, &*ours, &key("stands")).await?;
         for way in ["release", "abandon", "force_release"] {
             let ending = take(&*ours, &Claim::new(key("ends"), other.claim.owner, other.claim.lease)).await?;

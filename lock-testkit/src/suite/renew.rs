@@ -24,7 +24,8 @@ pub(super) fn trials(suite: &mut Suite) {
 
     // No other client gets the lock before the renewal's deadline, and one does soon after it.
     suite.when(entry, "renew::it_restarts_the_ttl_from_its_own_send", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let ttl = short(fixture);
         let (held, before, renewal) = held_and_renewed(fixture, &*ours, ttl / 2, ttl).await?;
         let step = format!("renewal of `{}`", held.claim.key);
@@ -35,7 +36,8 @@ pub(super) fn trials(suite: &mut Suite) {
 
     // The lease has ended, and the lock is free. The renewal answers "lost", and the lock stays free.
     suite.when(checked_renewal && entry, "renew::an_expired_grant_is_lost_and_never_recreated", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let held = hold_shortly(fixture, &*ours, &key("expired")).await?;
         // Another client acquires and releases the lock, so the lease has certainly ended.
         let next = hold_soon(fixture, &*theirs, &held.claim.key, held.ttl + MARGIN).await?;
@@ -51,7 +53,8 @@ pub(super) fn trials(suite: &mut Suite) {
         checked_renewal && entry,
         "renew::an_expired_grant_without_an_access_since_is_lost_and_never_recreated",
         async |fixture| {
-            let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+            let ours = fixture.connect().await;
+            let theirs = fixture.connect().await;
             let held = hold_until_it_ends(fixture, &*ours, &key("untouched")).await?;
             let step = format!("renewal of `{}` after its lease has ended, without an access since", held.claim.key);
             expect_lost(step, renew(&*ours, &held, long(fixture)).await);
@@ -65,7 +68,8 @@ pub(super) fn trials(suite: &mut Suite) {
         checked_renewal && entry,
         "renew::a_lock_that_another_has_taken_is_lost_and_left_alone",
         async |fixture| {
-            let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+            let ours = fixture.connect().await;
+            let theirs = fixture.connect().await;
             let held = hold_shortly(fixture, &*ours, &key("other")).await?;
             let next = hold_soon(fixture, &*theirs, &held.claim.key, held.ttl + MARGIN).await?;
             release_held(&*theirs, &next).await?;
@@ -80,7 +84,8 @@ pub(super) fn trials(suite: &mut Suite) {
 
     // Without an owner check, the renewal of an old grant extends the next holder's lease.
     suite.when(!checked_renewal && entry, "renew::unchecked_it_prolongs_the_lock_of_another", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let held = hold_shortly(fixture, &*ours, &key("blind")).await?;
         let next = hold_soon(fixture, &*theirs, &held.claim.key, held.ttl + MARGIN).await?;
         release_held(&*theirs, &next).await?;
@@ -92,7 +97,8 @@ pub(super) fn trials(suite: &mut Suite) {
     });
 
     suite.when(entry, "renew::the_new_ttl_replaces_the_old_one_and_is_never_added_to_it", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let ttl = steady(fixture);
         let held = take(&*ours, &claim(fixture, &key("replace"), ttl)).await?;
         for _ in 0..10 {
@@ -108,7 +114,8 @@ pub(super) fn trials(suite: &mut Suite) {
 
     // A ttl that is longer than the current one takes effect in the store at once.
     suite.when(entry, "renew::a_longer_ttl_is_kept", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let longer = store_ttl(fixture, short(fixture) * 3);
         let (held, _, renewal) = held_and_renewed(fixture, &*ours, Duration::ZERO, longer).await?;
         expect(format!("ttl of a longer renewal of `{}`", held.claim.key), &renewal.ttl, &longer);
@@ -117,7 +124,8 @@ pub(super) fn trials(suite: &mut Suite) {
 
     // Re-entrant: a released hold cannot be renewed, even if its owner has another hold.
     suite.when(reentrant && checked_renewal, "renew::a_released_hold_of_a_reentrant_lock_is_lost", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let outer = hold(fixture, &*ours, &key("holds")).await?;
         let inner = take(&*ours, &another(&outer.claim)).await?;
         release_held(&*ours, &inner).await?;
@@ -130,7 +138,8 @@ pub(super) fn trials(suite: &mut Suite) {
 
     // `Locks` relies on the answer. So the answer may be less than requested, but never more than the store gave.
     suite.when(entry, "renew::the_answer_is_what_the_store_gave", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         for ttl in [long(fixture), Duration::from_secs(86_400), Lease::MAX_TTL] {
             let held = hold(fixture, &*ours, &key("answer")).await?;
             let renewal = renew(&*ours, &held, store_ttl(fixture, ttl)).await?;
@@ -208,7 +217,8 @@ pub(super) fn trials(suite: &mut Suite) {
 
     // Re-entrant: `Locks` renews all holds of a lock in one batch, and each hold must get its own renewal.
     suite.when(reentrant && entry, "renew::two_holds_of_a_lock_in_one_batch_live_on", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let play = async |ends_first: usize| -> Result<()> {
             let outer = take(&*ours, &claim(fixture, &key("both"), steady(fixture))).await?;
             let mut holds = [take(&*ours, &another(&outer.claim)).await?, outer];
@@ -227,7 +237,8 @@ pub(super) fn trials(suite: &mut Suite) {
     // The middle grant is lost. The trial checks the others by trying to acquire their locks, because a store may not
     // report the remaining ttl.
     suite.when(checked_renewal && entry, "renew::the_others_of_a_batch_live_on", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let grants = renewed_beside_a_lost_one(fixture, &*ours).await?;
         tokio::time::sleep(grants[1].ttl + Duration::from_millis(50)).await;
         for grant in &grants {
@@ -301,7 +312,8 @@ async fn renewed_beside_a_lost_one(fixture: &dyn Fixture, client: &dyn Backend) 
     release_held(client, &lost).await?;
     let next_grant = async || take(client, &claim(fixture, &key("beside"), steady(fixture))).await;
     loop {
-        let (first, last) = (next_grant().await?, next_grant().await?);
+        let first = next_grant().await?;
+        let last = next_grant().await?;
         let mut answers = client.renew(&[&first, &lost, &last].map(|grant| Renew::new(grant, long(fixture)))).await;
         expect(format!("answers to a batch from `{}` on", first.claim.key), &answers.len(), &3);
         let renewals = [unless_late(&last, answers.remove(2))?, unless_late(&first, answers.remove(0))?];

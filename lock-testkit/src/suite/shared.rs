@@ -21,7 +21,9 @@ pub(super) fn trials(suite: &mut Suite) {
     let &mut Suite { shared, permits, .. } = suite;
 
     suite.when(shared, "shared::a_reader_does_not_overtake_a_waiting_writer", async |fixture| {
-        let (ours, theirs, key) = (fixture.connect().await, fixture.connect().await, key("overtake"));
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
+        let key = key("overtake");
         let first = hold_as(fixture, &*ours, &key, Mode::Shared).await?;
         let writer = Waiter::start_in_place(Arc::clone(&theirs), claim_as(fixture, &key, Mode::Exclusive), 1).await;
         assert_refused(fixture, &*ours, &key, Mode::Shared, "behind a waiting writer").await?;
@@ -30,7 +32,9 @@ pub(super) fn trials(suite: &mut Suite) {
     });
 
     suite.when(shared, "shared::a_reader_does_not_wait_for_a_later_writer", async |fixture| {
-        let (ours, theirs, key) = (fixture.connect().await, fixture.connect().await, key("later"));
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
+        let key = key("later");
         let first = hold(fixture, &*ours, &key).await?;
         let one = Waiter::start_in_place(Arc::clone(&theirs), claim_as(fixture, &key, Mode::Shared), 1).await;
         let two = Waiter::start_in_place(Arc::clone(&ours), claim_as(fixture, &key, Mode::Shared), 2).await;
@@ -39,7 +43,9 @@ pub(super) fn trials(suite: &mut Suite) {
     });
 
     suite.when(shared, "shared::a_reader_joins_when_the_writer_before_it_gives_up", async |fixture| {
-        let (ours, theirs, key) = (fixture.connect().await, fixture.connect().await, key("gives-up"));
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
+        let key = key("gives-up");
         let first = hold_as(fixture, &*ours, &key, Mode::Shared).await?;
         let writer = Waiter::start_in_place(Arc::clone(&theirs), claim_as(fixture, &key, Mode::Exclusive), 1).await;
         let reader = Waiter::start_in_place(Arc::clone(&ours), claim_as(fixture, &key, Mode::Shared), 2).await;
@@ -51,7 +57,8 @@ pub(super) fn trials(suite: &mut Suite) {
     });
 
     suite.when(shared && permits, "shared::readers_use_up_permits_but_have_no_limit", async |fixture| {
-        let (client, key) = (fixture.connect().await, key("mixed"));
+        let client = fixture.connect().await;
+        let key = key("mixed");
         let _holds =
             [hold_as(fixture, &*client, &key, Mode::Shared).await?, hold_as(fixture, &*client, &key, permit(2)).await?];
         assert_refused(fixture, &*client, &key, permit(2), "beside a reader and a permit").await?;
@@ -60,7 +67,8 @@ pub(super) fn trials(suite: &mut Suite) {
     });
 
     suite.when(shared && permits, "shared::later_readers_and_larger_permits_do_not_delay_a_permit", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         for mode in [Mode::Shared, permit(10)] {
             let key = key("smaller");
             let first = hold_as(fixture, &*ours, &key, mode).await?;
@@ -90,7 +98,8 @@ async fn serve_in_order(
     earlier: Vec<(&dyn Backend, Waiter)>,
     later: Waiter,
 ) -> Result<()> {
-    let (turn_ends, are_served) = (Moment::now().saturating_add(TURN), AtomicBool::new(false));
+    let turn_ends = Moment::now().saturating_add(TURN);
+    let are_served = AtomicBool::new(false);
     release_held(client, held).await?;
     let serve_earlier = async {
         let mut holds = Vec::new();

@@ -45,7 +45,8 @@ pub(super) fn long(fixture: &dyn Fixture) -> Duration {
 /// The ttl that the store uses for this ttl: at least its minimum, rounded up to its step.
 pub(super) fn store_ttl(fixture: &dyn Fixture, ttl: Duration) -> Duration {
     let guarantees = fixture.guarantees();
-    let (ttl, step) = (ttl.max(guarantees.min_ttl).as_nanos(), guarantees.ttl_step.as_nanos());
+    let ttl = ttl.max(guarantees.min_ttl).as_nanos();
+    let step = guarantees.ttl_step.as_nanos();
     let nanos = ttl.div_ceil(step) * step;
     Duration::from_nanos(u64::try_from(nanos).expect("a trial's ttl is far below 500 years"))
 }
@@ -172,11 +173,12 @@ pub(super) async fn hold_after(
     sent_at: Moment,
     ttl: Duration,
 ) -> Result<()> {
-    let (claim, end) = (claim(fixture, key, long(fixture)), deadline(sent_at, ttl));
+    let claim = claim(fixture, key, long(fixture));
+    let end = deadline(sent_at, ttl);
     while Moment::now() < end {
         if client.try_acquire(&claim).await?.is_some() {
-            let (step, early) =
-                (format!("acquire of `{key}` by another while a lease of {ttl:?} runs"), end.remaining());
+            let step = format!("acquire of `{key}` by another while a lease of {ttl:?} runs");
+            let early = end.remaining();
             expect_so(step, early.is_zero(), "no grant before the holder's deadline", format!("one {early:?} early"));
             return Ok(());
         }
@@ -228,7 +230,8 @@ impl Waiter {
     pub(super) async fn start(client: Arc<dyn Backend>, claim: Claim) -> Self {
         let stop = Stop::new();
         let wait = tokio::spawn({
-            let (claim, stop) = (claim.clone(), stop.clone());
+            let claim = claim.clone();
+            let stop = stop.clone();
             async move { client.acquire(&claim, &stop).await }
         });
         let waiter = Self { claim, stop, wait };

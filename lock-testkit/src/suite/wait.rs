@@ -23,7 +23,8 @@ pub(super) fn trials(suite: &mut Suite) {
 
     suite.always("wait::a_free_lock_is_granted_at_once", async |fixture| {
         let client = fixture.connect().await;
-        let (claim, stop) = (claim(fixture, &key("wait-free"), long(fixture)), Stop::new());
+        let claim = claim(fixture, &key("wait-free"), long(fixture));
+        let stop = Stop::new();
         let before = Moment::now();
         let step = format!("wait for `{}`, which is free", claim.key);
         let grant = expect_some(&step, client.acquire(&claim, &stop).await?, "a grant");
@@ -64,7 +65,8 @@ pub(super) fn trials(suite: &mut Suite) {
     // The release and the stop race, with different delays. Either the wait returns a valid grant, or it leaves nothing
     // behind.
     suite.always("wait::a_grant_on_its_way_when_stop_comes_is_returned", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let key = key("race");
         for round in 0..16 {
             let held = hold(fixture, &*ours, &key).await?;
@@ -88,7 +90,8 @@ pub(super) fn trials(suite: &mut Suite) {
 
     // The holder neither renews nor releases the lock.
     suite.when(entry, "wait::the_end_of_the_holders_lease_is_noticed_without_any_message", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let held = hold_shortly(fixture, &*ours, &key("vanish")).await?;
         let wait = claim(fixture, &held.claim.key, long(fixture));
         let step = format!("wait for `{}`, whose holder does not renew", wait.key);
@@ -104,7 +107,8 @@ pub(super) fn trials(suite: &mut Suite) {
     // Two clients wait. The first one that gets the lock does not release it either, and the other one must notice the
     // end of that lease.
     suite.when(entry, "wait::the_end_of_the_next_holders_lease_is_noticed_too", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let held = hold(fixture, &*ours, &key("vanish-next")).await?;
         let wait = || claim(fixture, &held.claim.key, steady(fixture));
         let first = Waiter::start(Arc::clone(&theirs), wait()).await;
@@ -125,7 +129,8 @@ pub(super) fn trials(suite: &mut Suite) {
         entry,
         "wait::the_end_of_the_holders_lease_is_noticed_when_the_first_waiter_has_left",
         async |fixture| {
-            let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+            let ours = fixture.connect().await;
+            let theirs = fixture.connect().await;
             // Both must be waiting before the lease ends, also on a busy machine.
             let held = take(&*ours, &claim(fixture, &key("vanish-behind"), steady(fixture))).await?;
             let wait = || claim(fixture, &held.claim.key, long(fixture));
@@ -141,7 +146,8 @@ pub(super) fn trials(suite: &mut Suite) {
 
     // A client that has waited longer than its own ttl still gets the whole ttl.
     suite.when(entry, "wait::the_lease_of_a_waiter_begins_with_its_grant", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let held = hold(fixture, &*ours, &key("patient")).await?;
         let waiter = Waiter::start(Arc::clone(&theirs), claim(fixture, &held.claim.key, steady(fixture))).await;
         tokio::time::sleep(steady(fixture)).await;
@@ -158,7 +164,8 @@ pub(super) fn trials(suite: &mut Suite) {
         // For a request that was on its way at the release.
         const SLACK: Duration = Duration::from_millis(500);
 
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let lease = Lease::renewed(store_ttl(fixture, Duration::from_secs(9)));
         let free = take(&*theirs, &Claim::new(key("margin"), Owner::random(), lease)).await?;
         release_held(&*theirs, &free).await?;
@@ -214,12 +221,14 @@ pub(super) fn trials(suite: &mut Suite) {
 
     // The lock is released. The stop comes at different moments until the waiter's next request has been answered.
     suite.always("wait::a_stop_at_any_moment_leaves_nothing", async move |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let mut rounds = tokio::task::JoinSet::new();
         for round in (0..100).step_by(stride) {
             let held = hold(fixture, &*ours, &key("any-moment")).await?;
             let waiter = Waiter::start(Arc::clone(&theirs), claim(fixture, &held.claim.key, long(fixture))).await;
-            let (ours, theirs) = (Arc::clone(&ours), Arc::clone(&theirs));
+            let ours = Arc::clone(&ours);
+            let theirs = Arc::clone(&theirs);
             rounds.spawn(async move {
                 release_held(&*ours, &held).await?;
                 tokio::time::sleep(Duration::from_micros(500) * round).await;
@@ -238,14 +247,17 @@ pub(super) fn trials(suite: &mut Suite) {
 
     // The trial's runtime has nothing else to do, so every wake-up of a worker is caused by the waiter.
     suite.always("wait::an_idle_waiter_rarely_wakes_up", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let held = hold(fixture, &*ours, &key("idle")).await?;
         let waiter = Waiter::start(theirs, claim(fixture, &held.claim.key, long(fixture))).await;
         let metrics = tokio::runtime::Handle::current().metrics();
         let woken = || (0..metrics.num_workers()).map(|worker| metrics.worker_park_count(worker)).sum::<u64>();
-        let (start, before) = (Moment::now(), woken());
+        let start = Moment::now();
+        let before = woken();
         tokio::time::sleep(Duration::from_secs(2)).await;
-        let (woken, waited) = (woken() - before, Moment::now().saturating_duration_since(start));
+        let woken = woken() - before;
+        let waited = Moment::now().saturating_duration_since(start);
         let step = format!("wait for `{}` while nothing happens", held.claim.key);
         expect_so(
             step,
@@ -259,7 +271,8 @@ pub(super) fn trials(suite: &mut Suite) {
     });
 
     suite.always("wait::waiting_is_reported_once_the_store_has_answered_busy", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let held = hold(fixture, &*ours, &key("waiting")).await?;
         // `start` returns when the wait is reported. The wait must then last longer than the request timeout.
         let waiter = Waiter::start(theirs, claim(fixture, &held.claim.key, long(fixture))).await;
@@ -294,7 +307,8 @@ pub(super) fn trials(suite: &mut Suite) {
 
     // Re-entrant: an owner that waits twice gets both grants without a release between them.
     suite.when(reentrant, "wait::waiters_of_one_owner_are_served_together", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let held = hold(fixture, &*ours, &key("owner")).await?;
         let first = claim(fixture, &held.claim.key, long(fixture));
         let second = Waiter::start(Arc::clone(&theirs), another(&first)).await;
@@ -330,7 +344,8 @@ pub(super) fn trials(suite: &mut Suite) {
 
     // Fair: a `try_acquire` during a hand-over does not get the lock before the waiter.
     suite.when(fair, "wait::a_try_does_not_overtake_a_waiter", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        let ours = fixture.connect().await;
+        let theirs = fixture.connect().await;
         let key = key("overtake");
         for _ in 0..8 {
             let held = hold(fixture, &*ours, &key).await?;
@@ -356,7 +371,8 @@ pub(super) async fn hand_over_beats_polling(
     by: &str,
     end: impl AsyncFn(&dyn Backend, &Grant) -> Result<()>,
 ) -> Result<()> {
-    let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+    let ours = fixture.connect().await;
+    let theirs = fixture.connect().await;
     let key = key("notified");
     let mut quickest = Duration::MAX;
     for slow_before in 0..30 {

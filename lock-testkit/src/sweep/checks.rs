@@ -51,8 +51,10 @@ impl Checks {
 
     /// Records a new guard for a claim with this mode, and returns its number.
     pub(super) fn granted(&self, client: &'static str, mode: Mode, guard: &LockGuard) -> usize {
-        let (token, left) = (guard.fencing_token(), guard.remaining());
-        let (name, value) = (self.name, token.map(FencingToken::value));
+        let token = guard.fencing_token();
+        let left = guard.remaining();
+        let name = self.name;
+        let value = token.map(FencingToken::value);
         let how = if mode.is_exclusive() { String::new() } else { format!(" ({mode})") };
         self.timeline.note(client, format_args!("holds {name}{how} for {left:.1?}, with the token {value:?}"));
         let mut promises = lock(&self.promises);
@@ -63,7 +65,8 @@ impl Checks {
         // Valid guards that exclude each other follow each other, so their tokens must grow even if they were requested
         // at the same time.
         let hold = || {
-            let (actor, owner) = (self.history.actor(client), guard.grant().claim.owner.bits().to_string());
+            let actor = self.history.actor(client);
+            let owner = guard.grant().claim.owner.bits().to_string();
             let attempt =
                 if mode.is_exclusive() { actor.acquiring_for("lock", owner) } else { actor.acquiring_in("lock", mode) };
             attempt.granted(token, guard.deadline())
@@ -141,7 +144,9 @@ impl Checks {
             let step = store.guarantees().ttl_step;
             let Some(holder) = holders.iter().find(|holder| !holder.has(&found, holders.len(), step)) else { return };
             if pause == 200 {
-                let (client, name, needed) = (holder.client, self.name, holder.deadline.remaining());
+                let client = holder.client;
+                let name = self.name;
+                let needed = holder.deadline.remaining();
                 let others = if holders.len() > 1 { format!(" as one of {}", holders.len()) } else { String::new() };
                 self.violated(format!(
                     "{client} relies on {name}{others} for {needed:.1?}, but the store has {found:?}"

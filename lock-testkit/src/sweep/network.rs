@@ -56,8 +56,11 @@ impl Network {
                 let current = Arc::new(Mutex::new(Vec::new()));
                 let faults = case.faults.iter().cloned().enumerate();
                 for (index, (position, disturbance)) in faults.filter(|(_, (at, _))| at.client == client) {
-                    let (current, is_push) = (Arc::clone(&current), position.command == Position::PUSH);
-                    let (how, known, begun) = (disturbance.clone(), scripts.clone(), Arc::clone(&begun[index]));
+                    let current = Arc::clone(&current);
+                    let is_push = position.command == Position::PUSH;
+                    let how = disturbance.clone();
+                    let known = scripts.clone();
+                    let begun = Arc::clone(&begun[index]);
                     let message = Request::matching(move |words| {
                         let current = lock(&current);
                         let is_here = current.contains(&position);
@@ -74,7 +77,8 @@ impl Network {
                     let armed = arm(&proxy, message, is_push, &disturbance, kind, scripts)?;
                     network.faults.push(Fault { client, server, index, disturbance, armed });
                 }
-                let (traffic, scripts) = (Arc::clone(&network.traffic), scripts.clone());
+                let traffic = Arc::clone(&network.traffic);
+                let scripts = scripts.clone();
                 proxy.on_message(move |message| {
                     scripts.learn(message);
                     *lock(&current) = lock(&traffic).record(client, server, message).unwrap_or_default();
@@ -166,7 +170,8 @@ impl Network {
 /// Keeps the ports of these proxies reserved until their client has ended. A client that still has something to undo
 /// reconnects after its run, and must not reach the next user of a port.
 pub(super) fn reserve_ports(proxies: &[Proxy], client: &Arc<dyn Backend>) {
-    let (ports, client) = (proxies.iter().map(Proxy::reserve_port).collect::<Vec<_>>(), Arc::downgrade(client));
+    let ports = proxies.iter().map(Proxy::reserve_port).collect::<Vec<_>>();
+    let client = Arc::downgrade(client);
     tokio::spawn(async move {
         while client.strong_count() > 0 {
             sleep(Duration::from_millis(500)).await;

@@ -123,7 +123,8 @@ impl Run {
         // All keys have one hash tag, so that one event in a Redis Cluster affects all runs.
         let name = format!("{{sweep}}{:016x}", fastrand::u64(..));
         let key_of = |end: &str| LockKey::new(format!("{name}{end}")).map_err(io::Error::other);
-        let (key, jobs) = (key_of("")?, Jobs::new(ttl));
+        let key = key_of("")?;
+        let jobs = Jobs::new(ttl);
         let others = match case.plot.topic() {
             Topic::Lock | Topic::Group => Vec::new(),
             Topic::Set => vec![(key_of("-2")?, "the second lock")],

@@ -33,9 +33,11 @@ impl Runner {
     pub(super) async fn start(target: Arc<dyn Target>) -> io::Result<Arc<Self>> {
         // The proxies need more files than the usual limit of 1,024 allows.
         system::raise_file_limit()?;
-        let (scripts, mut proxies) = (SCRIPTS.clone(), Vec::new());
+        let scripts = SCRIPTS.clone();
+        let mut proxies = Vec::new();
         for server in target.servers() {
-            let (proxy, scripts) = (Proxy::start_with(server, target.protocol().kind())?, scripts.clone());
+            let proxy = Proxy::start_with(server, target.protocol().kind())?;
+            let scripts = scripts.clone();
             proxy.on_message(move |message| scripts.learn(message));
             proxies.push(proxy);
         }
@@ -88,7 +90,9 @@ impl Runner {
             drop(timeout(Duration::from_millis(400), join_all(ahead.iter().map(|run| arrival(run)))).await);
             let arrived = ahead.extract_if(.., |run| events(run).any(|fault| fault.armed.times_seen() > 0));
             let arrived: Vec<_> = arrived.cloned().collect();
-            let (runner, event, runs) = (Arc::clone(self), event.to_owned(), runs.clone());
+            let runner = Arc::clone(self);
+            let event = event.to_owned();
+            let runs = runs.clone();
             spawn_blocking(move || runner.cause(&event, &runs, &arrived)).await??;
         };
         played.into_iter().collect::<Result<(), _>>()?;

@@ -128,7 +128,8 @@ impl Sweep {
             return Err(invalid(format!("`{}` needs {need}; choose another plot", case.plot.name)));
         }
         record(&runner, case.plot).await?;
-        let (events, known): (Vec<_>, _) = (case.events().collect(), runner.target.events());
+        let events: Vec<_> = case.events().collect();
+        let known = runner.target.events();
         match events[..] {
             [] => runner.play(case).await,
             [event] if known.contains(&event) => {
@@ -225,11 +226,13 @@ impl Search<'_> {
     async fn play(&mut self, cases: Vec<Case>, time: Option<Duration>) -> io::Result<Vec<Case>> {
         lock(self.status).cases += cases.len();
         let (planned, plain): (Vec<_>, Vec<_>) = cases.into_iter().partition(|case| case.events().next().is_some());
-        let (runner, mut unreached) = (self.runner, Vec::new());
+        let runner = self.runner;
+        let mut unreached = Vec::new();
         let parallel = (self.sweep.parallel / runner.target.servers().len().div_ceil(2).max(1)).max(1);
         let end_of = |share: f64| time.map(|time| Moment::now().saturating_add(time.mul_f64(share)));
         let end = end_of(if planned.is_empty() { 1.0 } else { 0.75 });
-        let (mut plain, mut running) = (plain.into_iter(), JoinSet::new());
+        let mut plain = plain.into_iter();
+        let mut running = JoinSet::new();
         loop {
             let room = if self.goes_on(end) { parallel - running.len() } else { 0 };
             running.extend(plain.by_ref().take(room).map(|case| Arc::clone(runner).play(case)));

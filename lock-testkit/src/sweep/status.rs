@@ -34,7 +34,8 @@ impl fmt::Display for Status {
 
 /// Prints the status again and again. The pauses grow, so that a long sweep does not flood a log.
 pub(super) async fn show(backend: &str, status: &Mutex<Status>, mut print: impl FnMut(String) + Send) -> ! {
-    let (mut pause, mut passed) = (FIRST_PAUSE, Duration::ZERO);
+    let mut pause = FIRST_PAUSE;
+    let mut passed = Duration::ZERO;
     loop {
         tokio::time::sleep(pause).await;
         passed += pause;

@@ -77,8 +77,10 @@ impl Arrival {
         parent: &str,
     ) -> impl Future<Output = Result<(), Failure>> {
         let created = self.requests.path.get_or_init(|| {
-            let (paths, session) = (Arc::clone(paths), Arc::clone(session));
-            let (options, parent) = (options.clone(), parent.to_owned());
+            let paths = Arc::clone(paths);
+            let session = Arc::clone(session);
+            let options = options.clone();
+            let parent = parent.to_owned();
             async move { paths.create(&options, &session, &parent).await }.boxed().shared()
         });
         created.clone()
@@ -87,7 +89,8 @@ impl Arrival {
     /// Waits for the shared list. The first claim that asks for it sends it.
     pub(super) async fn queue(&self, call: &Call<'_>, parent: &str, naming: Naming) -> Result<Arc<Queue>, Failure> {
         let list = self.requests.list.get_or_init(|| {
-            let (client, parent) = (call.client().clone(), parent.to_owned());
+            let client = call.client().clone();
+            let parent = parent.to_owned();
             // Sent at the first poll, when no further claim can join.
             async move { Ok(Queue::new(client.list_children(&parent).await?, naming).map(Arc::new)) }.boxed().shared()
         });

@@ -121,7 +121,8 @@ impl CreatedPaths {
 
     /// Notes that the transaction `czxid` of this client has created a container.
     fn note(self: &Arc<Self>, path: &str, czxid: i64) {
-        let (now, mut state) = (Moment::now(), self.state());
+        let now = Moment::now();
+        let mut state = self.state();
         state.is_closed = false;
         let minute = state.minute.filter(|minute| now.saturating_duration_since(minute.start) < MINUTE);
         let Minute { start, created } = minute.unwrap_or(Minute { start: now, created: 0 });
@@ -130,7 +131,8 @@ impl CreatedPaths {
             return;
         }
         let pause = if state.deleted.remove(path) { MINUTE } else { MIN_AGE };
-        let (due_at, path) = (now.saturating_add(pause), path.to_owned());
+        let due_at = now.saturating_add(pause);
+        let path = path.to_owned();
         // A lock that is used once has two changes: the create and the delete of our node.
         state.pending.insert(CreatedPath { due_at, created_at: now, pause, path, czxid, changes: 2 });
         // The task also ends with the runtime on which it was started.
@@ -181,7 +183,8 @@ impl CreatedPaths {
 
     /// The next paths that are due; none if the task has to end.
     fn take_due(&self) -> Option<Vec<CreatedPath>> {
-        let (now, mut state) = (Moment::now(), self.state());
+        let now = Moment::now();
+        let mut state = self.state();
         if state.pending.is_empty() || self.sessions.strong_count() == 0 {
             state.task = None;
             return None;
@@ -223,7 +226,8 @@ impl CreatedPaths {
     }
 
     fn postpone(&self, paths: Vec<CreatedPath>) {
-        let (now, mut state) = (Moment::now(), self.state());
+        let now = Moment::now();
+        let mut state = self.state();
         if !state.is_closed {
             let later = |path: CreatedPath| {
                 let pause = (path.pause * 2).min(MINUTE);

@@ -77,8 +77,10 @@ async fn first_that_answers<T: Send, F: Future<Output = io::Result<T>> + Send>(
     addresses: Vec<SocketAddr>,
     open: impl Fn(SocketAddr) -> F + Send,
 ) -> io::Result<Opened<T>> {
-    let (mut untried, mut running) = (addresses.into_iter().enumerate(), FuturesUnordered::new());
-    let (mut failed, mut last_error) = (Vec::new(), io::Error::other("the name has no address"));
+    let mut untried = addresses.into_iter().enumerate();
+    let mut running = FuturesUnordered::new();
+    let mut failed = Vec::new();
+    let mut last_error = io::Error::other("the name has no address");
     loop {
         if let Some((place, address)) = untried.next() {
             let opening = open(address);

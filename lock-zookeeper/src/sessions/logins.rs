@@ -25,7 +25,8 @@ pub(crate) struct Logins {
 impl Logins {
     /// Fails with an explanation if the secrets cannot be used.
     pub(super) async fn new(options: &ZooKeeperOptions) -> Result<Self, String> {
-        let (secrets, is_tls) = (options.secrets.clone(), options.is_tls);
+        let secrets = options.secrets.clone();
+        let is_tls = options.is_tls;
         let logins = Self { secrets, is_tls, digests: Mutex::default(), has_entered: AtomicBool::new(false) };
         if let Some(secrets) = &logins.secrets {
             logins.try_add(&secrets.reload().await)?;
@@ -70,7 +71,8 @@ impl Logins {
     fn try_add(&self, login: &Login) -> Result<(), &'static str> {
         match (login.user(), login.password()) {
             (Some(user), Some(password)) => {
-                let (digest, mut digests) = (format!("{user}:{password}"), self.digests());
+                let digest = format!("{user}:{password}");
+                let mut digests = self.digests();
                 if !digests.contains(&digest) {
                     digests.push(digest);
                 }

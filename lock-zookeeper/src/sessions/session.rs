@@ -386,7 +386,8 @@ impl Session {
 
     /// Sends the digests that the client lacks, before any later request. Returns how many it then has.
     fn present_digests(&self) -> usize {
-        let (usage, digests) = (&mut *self.usage(), self.dialer.logins.digests());
+        let usage = &mut *self.usage();
+        let digests = self.dialer.logins.digests();
         if let Some(client) = &usage.client {
             for digest in &digests[usage.digest_count..] {
                 // The client library sends it now, and again on each new connection.

@@ -42,7 +42,9 @@ pub(super) async fn open(
     connector: Connector,
     servers: &Servers,
 ) -> io::Result<(Connector, String, JoinSet<()>)> {
-    let (ticket, mut hosts, mut tasks) = (ClaimId::random().bits().to_be_bytes(), Vec::new(), JoinSet::new());
+    let ticket = ClaimId::random().bits().to_be_bytes();
+    let mut hosts = Vec::new();
+    let mut tasks = JoinSet::new();
     for server in servers.all.iter().cloned() {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         hosts.push(listener.local_addr()?.to_string());
@@ -60,7 +62,8 @@ struct Tunnel {
 impl Tunnel {
     /// A session has one connection at a time, so a new connection with the ticket replaces the previous one.
     async fn serve(self, listener: TcpListener, ticket: Ticket) {
-        let (mut admitting, mut forwarding) = (pin!(Fuse::terminated()), pin!(Fuse::terminated()));
+        let mut admitting = pin!(Fuse::terminated());
+        let mut forwarding = pin!(Fuse::terminated());
         loop {
             tokio::select! {
                 biased;
@@ -96,7 +99,8 @@ impl Tunnel {
         self.tls.has_worked.store(true, Ordering::Relaxed);
         self.refusals.send_if_modified(|refusals| refusals.remove(&self.server.to_string()).is_some());
         local.write_u8(first_byte).await?;
-        let ((requests, mut to_client), (mut replies, mut to_server)) = (local.split(), tokio::io::split(remote));
+        let (requests, mut to_client) = local.split();
+        let (mut replies, mut to_server) = tokio::io::split(remote);
         let mut requests = waiting.as_slice().chain(requests);
         tokio::select! {
             // Replies first, because a server closes the connection right after it reports an expired session.

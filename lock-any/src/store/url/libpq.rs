@@ -36,7 +36,10 @@ pub(super) fn keywords(_text: &str) -> Result<Vec<(String, String)>, String> {
 /// of hosts as the user wrote it. As in `psql`, parameters replace the parts of the URL.
 pub(super) fn locate(url: &mut Url, hosts: &str) -> Result<(), String> {
     let mut take = |name| url.take(name).filter(|value| !value.is_empty());
-    let (host, mut address, port, database) = (take("host"), take("hostaddr"), take("port"), take("dbname"));
+    let host = take("host");
+    let mut address = take("hostaddr");
+    let port = take("port");
+    let database = take("dbname");
     if let Some(database) = database {
         url.path = format!("/{}", utf8_percent_encode(&database, COMPONENT));
     }

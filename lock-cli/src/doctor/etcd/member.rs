@@ -26,8 +26,8 @@ impl Member {
             let mut client = lock_etcd::cli::connect(endpoint, options).await?;
             let status = client.status().await?;
             let is_tls = endpoint.starts_with("https://");
-            let (connect_limit, request_limit) =
-                (options.connect_limit, options.request_limit.max(MIN_REQUEST_TIMEOUT));
+            let connect_limit = options.connect_limit;
+            let request_limit = options.request_limit.max(MIN_REQUEST_TIMEOUT);
             Ok(Self { host: host(endpoint), is_tls, connect_limit, request_limit, client, status })
         };
         within(options.connect_limit, connecting).await

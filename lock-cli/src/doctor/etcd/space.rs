@@ -39,7 +39,8 @@ pub(super) async fn alarms(member: &Member) -> Vec<Finding> {
 
 /// One member above its quota stops the writes of all, so this reports the fullest, and each that cannot be checked.
 pub(super) async fn quota(members: &[Member]) -> Vec<Finding> {
-    let (mut sizes, mut unchecked) = (Vec::new(), Vec::new());
+    let mut sizes = Vec::new();
+    let mut unchecked = Vec::new();
     for member in members {
         let size = member.status.db_size();
         match quota_of(member).await {

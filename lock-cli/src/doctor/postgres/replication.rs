@@ -24,8 +24,8 @@ pub(super) fn check(settings: &Row, store: &Postgres) -> Result<Vec<Finding>, Er
         1 => "1 replica".to_owned(),
         _ => format!("{replicas} replicas"),
     };
-    let (listed, connected): (String, String) =
-        (settings.try_get("standby_names")?, settings.try_get("replica_names")?);
+    let listed: String = settings.try_get("standby_names")?;
+    let connected: String = settings.try_get("replica_names")?;
     let request_limit = store.options.request_limit;
     let mut findings = if let Some(standbys) = Standbys::parse(&listed, &connected) {
         let sender_timeout = Duration::from_millis(settings.try_get::<i64, _>("sender_timeout")?.unsigned_abs());
@@ -81,7 +81,8 @@ impl Standbys {
         if listed.trim().is_empty() {
             return None;
         }
-        let (listed, connected) = (listed.to_ascii_lowercase(), connected.to_ascii_lowercase());
+        let listed = listed.to_ascii_lowercase();
+        let connected = connected.to_ascii_lowercase();
         let with_rule = listed.trim().strip_suffix(')').and_then(|listed| listed.split_once('('));
         let (rule, names) = with_rule.unwrap_or(("", &listed));
         let names: Vec<_> = names.split(',').map(|name| name.trim().trim_matches('"')).collect();

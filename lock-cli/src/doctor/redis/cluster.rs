@@ -54,7 +54,10 @@ async fn layout(url: &str, access: &Access) -> RedisResult<Layout> {
     // CLUSTER NODES has the addresses that the nodes use among themselves, which a certificate need not name.
     let slots: RedisResult<Vec<Vec<Value>>> = cmd("CLUSTER").arg("SLOTS").query_async(&mut connection).await;
     let endpoints: HashMap<_, _> = slots.iter().flatten().filter_map(|range| endpoint(range)).collect();
-    let (mut masters, mut replicas, mut failed, mut findings) = (Vec::new(), 0, Vec::new(), Vec::new());
+    let mut masters = Vec::new();
+    let mut replicas = 0;
+    let mut failed = Vec::new();
+    let mut findings = Vec::new();
     let mut assigned = 0;
     for node in nodes.lines() {
         let fields: Vec<_> = node.split(' ').collect();

@@ -38,7 +38,9 @@ impl Fences {
     pub(super) async fn estimate(connection: &mut MultiplexedConnection, keys: u64) -> RedisResult<Self> {
         let (_, sample): (u64, Vec<Vec<u8>>) =
             cmd("SCAN").arg(0).arg("COUNT").arg(SAMPLE).query_async(connection).await?;
-        let (mut count, mut bytes, mut ttls) = (0, 0, pipe());
+        let mut count = 0;
+        let mut bytes = 0;
+        let mut ttls = pipe();
         for key in &sample {
             if let Some((_, overhead)) = KINDS.iter().find(|(kind, _)| key.starts_with(kind.as_bytes())) {
                 count += 1;
@@ -54,7 +56,8 @@ impl Fences {
         // The spread of the ttls is the period in which these fences were written. The longest is about their lifetime.
         let ttls: Vec<i64> = ttls.query_async(connection).await?;
         let ttls = ttls.into_iter().filter_map(|ttl| u64::try_from(ttl).ok());
-        let (shortest, longest) = (ttls.clone().min().unwrap_or(0), ttls.max().unwrap_or(0));
+        let shortest = ttls.clone().min().unwrap_or(0);
+        let longest = ttls.max().unwrap_or(0);
         let span = (longest - shortest).max(SHORTEST_SPAN_MS);
         Ok(Self { bytes, steady_bytes: bytes.max((bytes / 1_000).saturating_mul(longest) / span * 1_000) })
     }

@@ -115,7 +115,8 @@ impl Server {
         let (Some(Ok(major)), Some(Ok(minor))) = (numbers.next(), numbers.next()) else {
             return Err(format!("cannot read the version `{version}`; check that the server is 6.0 or newer"));
         };
-        let (found, meaning) = (format!("{name} {version}"), "locks need 6.0 or newer");
+        let found = format!("{name} {version}");
+        let meaning = "locks need 6.0 or newer";
         Ok(if (major, minor) < MIN_VERSION {
             Finding::danger("version", found, meaning).fix("upgrade the server")
         } else if (major, minor) < SHARING_VERSION {

@@ -29,7 +29,8 @@ pub(super) async fn check(store: &ZooKeeper) -> Vec<Finding> {
     }
     let backends = join_all(store.hosts.iter().map(|host| store.connect_to(host))).await;
     let key = LockKey::new(format!("hasp-doctor/{:032x}", ClaimId::random().bits())).expect("the name is short");
-    let (mut ensembles, mut findings) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
+    let mut ensembles = BTreeMap::<_, Vec<_>>::new();
+    let mut findings = Vec::new();
     let mut grants = Vec::new();
     for (host, backend) in store.hosts.iter().zip(&backends) {
         let holder = async {

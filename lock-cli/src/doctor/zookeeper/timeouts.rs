@@ -33,7 +33,8 @@ fn finding(reported: Result<Timeouts, String>, request_limit: Duration) -> Findi
     let failover = failover.with_default_ttl(max_session.min(DEFAULT_SESSION) / 2);
     let mut finding = match reported {
         Ok(_) => {
-            let (silence, max_session) = (silence.as_millis(), max_session.as_millis());
+            let silence = silence.as_millis();
+            let max_session = max_session.as_millis();
             failover.finding(format!("tickTime * syncLimit {silence}, maxSessionTimeout {max_session}"))
         }
         Err(why) => failover.unreported(why, "tickTime=2000 and syncLimit=5"),

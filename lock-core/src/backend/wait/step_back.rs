@@ -52,9 +52,11 @@ impl StepBack {
         stop: &Stop,
         mut attempt: impl FnMut() -> F + Send,
     ) -> Result<Option<Grant>> {
-        let (mut pace, mut try_at) = (Pace::new(), None);
+        let mut pace = Pace::new();
+        let mut try_at = None;
         while let Some((seen, woken)) = self.next_holder(stop, || source.woken()).await {
-            let (remaining, now) = (seen.remaining.filter(|remaining| !remaining.is_zero()), Moment::now());
+            let remaining = seen.remaining.filter(|remaining| !remaining.is_zero());
+            let now = Moment::now();
             let is_new = self.progress.note_holder(seen, stop);
             let next_try = match try_at.filter(|_| !is_new) {
                 None => {
@@ -111,7 +113,8 @@ impl StepBack {
         let last_look = self.gap.saturating_sub(LONGEST_PAUSE);
         let mut next_look = (PAUSE_PER_WAITER * self.turns.into()).min(LONGEST_PAUSE);
         while self.lasts_until(free_since.saturating_add(next_look.min(last_look)), stop).await {
-            let (noted, free_for) = (before_look(), Moment::now().saturating_duration_since(free_since));
+            let noted = before_look();
+            let free_for = Moment::now().saturating_duration_since(free_since);
             // An error shows nothing. If it persists, the next attempt reports it.
             if let Ok(seen) = self.backend.inspect(&self.key).await {
                 if seen.held {

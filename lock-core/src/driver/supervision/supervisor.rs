@@ -118,7 +118,8 @@ async fn watch(driver: Weak<Driver>, wake: Arc<Notify>) {
 /// Spawns a [`rescue`] if the keeper is late, or if the reply to a renewal or a loss may lie unread in its socket.
 /// Returns the new [`Supervisor::due`].
 fn check(driver: &Arc<Driver>, rescues: &mut Vec<RescueTask>) -> Option<Moment> {
-    let (mut state, now) = (driver.state(), Moment::now());
+    let mut state = driver.state();
+    let now = Moment::now();
     if now.saturating_duration_since(state.supervisor.due?) < TOLERANCE {
         return state.supervisor.due;
     }

@@ -50,7 +50,8 @@ impl ServerCertVerifier for Verifier {
             Trust::System(ca_certificates) => (ca_certificates, true),
             Trust::Named { ca_certificates, checks_name } => (ca_certificates, *checks_name),
         };
-        let (parsed, fields) = (ParsedCertificate::try_from(certificate)?, fields(certificate));
+        let parsed = ParsedCertificate::try_from(certificate)?;
+        let fields = fields(certificate);
         match &fields {
             // A trusted self-signed certificate, which rustls would refuse if it is marked as a CA.
             Some(fields)

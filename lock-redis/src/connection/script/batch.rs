@@ -66,7 +66,8 @@ pub(super) struct Batches {
 impl Batches {
     pub(super) fn new(connection: Connection, sharding: Arc<Sharding>, source: String) -> Self {
         let digest = redis::Script::new(&source).get_hash().to_owned();
-        let (are_refused, collected) = Default::default();
+        let are_refused = AtomicBool::new(false);
+        let collected = batch::Batches::default();
         Self { connection, sharding, source, digest, are_refused, collected }
     }
 

@@ -70,7 +70,9 @@ impl State {
             let (_, name) = self.deferred.pop_first().expect("the set is not empty");
             self.changed.insert(name);
         }
-        let (channels, deferred, requests) = (&mut self.channels, &mut self.deferred, &mut self.requests);
+        let channels = &mut self.channels;
+        let deferred = &mut self.deferred;
+        let requests = &mut self.requests;
         let mut batches = HashMap::<PubSubNode, Batch>::new();
         self.changed.retain(|name| {
             let Some(channel) = channels.get_mut(name) else { return HANDLED };

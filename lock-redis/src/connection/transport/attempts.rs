@@ -103,7 +103,8 @@ impl Attempts {
         let halvings = (0..u32::MAX).find(is_free).expect("few attempts run at once");
         let limit = (self.connect_timeout / 2_u32.saturating_pow(halvings)).max(self.request_timeout);
         let (failed, failure) = watch::channel(None);
-        let (connecting, all) = (connect(limit), Arc::downgrade(&self.running));
+        let connecting = connect(limit);
+        let all = Arc::downgrade(&self.running);
         let mut task = JoinSet::new();
         task.spawn(async move {
             match timeout(limit, connecting).await {

@@ -127,7 +127,8 @@ impl Cluster {
 
     /// Asks the masters until one answers. If none does, the next request reports why.
     pub(crate) async fn find_answering(&self) {
-        let (masters, limit) = (self.known_masters(), self.options.request_limit);
+        let masters = self.known_masters();
+        let limit = self.options.request_limit;
         let questions: Vec<_> = masters.iter().map(|master| self.ask_for_slots(master, limit)).collect();
         let mut answers = stream::iter(questions).buffer_unordered(MASTERS_AT_ONCE);
         while let Some(Err(_)) = answers.next().await {}
@@ -194,7 +195,8 @@ impl Cluster {
         let mut address = self.master_of(slot).await?;
         let mut is_after_ask = false;
         for _ in 0..MAX_NODES_PER_REQUEST {
-            let (node, sent_at) = (self.node(&address)?, Moment::now());
+            let node = self.node(&address)?;
+            let sent_at = Moment::now();
             let answer = if is_after_ask {
                 node.ask(command, until.remaining()).await
             } else {

@@ -140,14 +140,16 @@ async fn log_in(
     shared: &Arc<SharedSocket>,
     limit: Duration,
 ) -> Result<AuthenticatedSocket, Failure> {
-    let (reconnector, client) = (Arc::clone(&multiplexed.reconnector), shared.client.clone());
+    let reconnector = Arc::clone(&multiplexed.reconnector);
+    let client = shared.client.clone();
     let mut login = Box::pin(async move {
         reconnector.log_in(&client, AsyncConnectionConfig::new(), reconnector.options.login_timeout()).await
     });
     if let Ok(socket) = timeout(limit, &mut login).await {
         return socket;
     }
-    let (weak, most) = (Arc::downgrade(shared), multiplexed.options().pinned_connections);
+    let weak = Arc::downgrade(shared);
+    let most = multiplexed.options().pinned_connections;
     shared.slow_logins.finish(Box::pin(async move {
         let socket = login.await?;
         if let Some(shared) = weak.upgrade().filter(|shared| shared.idle().len() < most) {

@@ -54,7 +54,8 @@ impl Managed {
     /// argument.
     pub(crate) async fn choose_marker(&self, limit: Duration) -> Result<(), Failure> {
         let Some(uses_script) = &self.marker_uses_script else { return Ok(()) };
-        let (mut manager, mut ping) = (self.manager.clone(), redis::pipe());
+        let mut manager = self.manager.clone();
+        let mut ping = redis::pipe();
         ping.ignore_errors().cmd("PING").arg("hasp");
         let answer = with_timeout(&self.limit, limit, retry_if_refused(&mut manager, Request::Many(&ping))).await;
         let answer = answer.map_err(|failure| failure.at(&self.server))?;

@@ -100,7 +100,8 @@ impl Multiplexed {
             return Err(Failure::from(error).before_sending().at(&socket.server));
         }
         let (mut connection, _in_flight) = socket.authenticated.for_request();
-        let (limit, request) = (self.options().request_limit, pin!(request.on(&mut connection)));
+        let limit = self.options().request_limit;
+        let request = pin!(request.on(&mut connection));
         self.observe(socket, pin!(with_time_left(self.limit(), limit, limit, request))).await
     }
 

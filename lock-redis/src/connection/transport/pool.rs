@@ -117,7 +117,8 @@ impl NamedPool {
         let taken = self.limit.timeout(left, &mut taking).await.unwrap_or_else(|waited| {
             // A login that hangs occupies a place in the pool, so it must not continue in a pool with only one place.
             if self.pool.status().max_size > 1 {
-                let (limit, since) = (self.limit.clone(), Instant::now());
+                let limit = self.limit.clone();
+                let since = Instant::now();
                 self.slow_logins.finish(Box::pin(async move {
                     taking.await.map(|_| limit.note_delay(waited.saturating_add(since.elapsed())))
                 }));
@@ -139,7 +140,8 @@ impl NamedPool {
 
     async fn send_with_others(&self, command: &Cmd, limit: Duration) -> Result<Value, Failure> {
         let pipelines = if WaiterPermit::needs_turn() { &self.of_waiters } else { &self.of_others };
-        let (running, end) = (pipelines.collected.enter(), Moment::now().saturating_add(limit));
+        let running = pipelines.collected.enter();
+        let end = Moment::now().saturating_add(limit);
         let turn = async {
             let limit = self.limit.grown().unwrap_or(limit);
             let turn = timeout(limit, acquire(&pipelines.turns, 1)).await;

@@ -55,7 +55,8 @@ impl PubSub {
         subscriptions: Arc<Subscriptions>,
     ) -> Self {
         let server = address::name(settings.addr());
-        let (current_socket, attempts) = (Arc::new(CurrentSocket::new(subscriptions)), Attempts::new(options));
+        let current_socket = Arc::new(CurrentSocket::new(subscriptions));
+        let attempts = Attempts::new(options);
         Self { settings, options: options.clone(), server, current_socket, attempts }
     }
 

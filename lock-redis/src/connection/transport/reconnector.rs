@@ -128,7 +128,8 @@ impl Reconnector {
         old: Option<&Arc<SharedSocket>>,
         limit: Duration,
     ) -> BoxFuture<'static, Result<(), Failure>> {
-        let (reconnector, old) = (Arc::clone(self), old.map_or_default(Arc::downgrade));
+        let reconnector = Arc::clone(self);
+        let old = old.map_or_default(Arc::downgrade);
         Box::pin(async move {
             let socket = match &reconnector.server {
                 Server::At(client) => reconnector.open(client.clone(), limit).await?,

@@ -27,7 +27,8 @@ struct Series {
 impl Refusals {
     /// Counts a refusal, and returns whether it is time to connect again.
     pub(crate) fn count(&self) -> bool {
-        let (mut series, now) = (self.0.lock().unwrap_or_else(PoisonError::into_inner), Moment::now());
+        let mut series = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let now = Moment::now();
         series.take_if(|series| now > series.last.saturating_add(FORGOTTEN_AFTER));
         let first = Series { last: now, pause: FIRST_PAUSE, leave_at: now.saturating_add(FIRST_PAUSE) };
         let series = series.get_or_insert(first);

@@ -73,7 +73,8 @@ impl Sentinels {
         let mut votes = Vec::<Vote>::new();
         let mut is_name_unknown = false;
         let mut failed = Vec::new();
-        let (vote_timeout, mut decide_at) = (options.request_limit / 2, None::<Moment>);
+        let vote_timeout = options.request_limit / 2;
+        let mut decide_at = None::<Moment>;
         let usual_end = Moment::now().saturating_add(vote_timeout);
         loop {
             match timeout(decide_at.map_or(Duration::MAX, Moment::remaining), answers.next()).await {
@@ -147,7 +148,8 @@ impl Sentinels {
 /// A sentinel has its own users, so only the certificates of `login` apply.
 async fn ask(sentinel: &Client, master: &str, options: &ConnectionOptions, login: &Login, limit: Duration) -> Answer {
     let asking = async {
-        let (config, mut tasks) = (AsyncConnectionConfig::new().set_response_timeout(Some(limit)), JoinSet::new());
+        let config = AsyncConnectionConfig::new().set_response_timeout(Some(limit));
+        let mut tasks = JoinSet::new();
         let mut connection =
             SocketOpener::new(sentinel, options, login)?.connect_within(limit, config, &mut tasks).await?;
         Ok(match master_address(&mut connection, master).await? {

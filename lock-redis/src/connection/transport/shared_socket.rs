@@ -110,8 +110,10 @@ impl SharedSocket {
             server = &*self.server,
             "the connection to Redis does not answer; replacing it"
         );
-        let (mut connection, health) = (self.authenticated.connection.clone(), self.health.clone());
-        let (limit, since) = (limit.clone(), Instant::now());
+        let mut connection = self.authenticated.connection.clone();
+        let health = self.health.clone();
+        let limit = limit.clone();
+        let since = Instant::now();
         *probe = JoinSet::new();
         probe.spawn(async move {
             let answer = role::request(role::RESP3).query_async(&mut connection).await;

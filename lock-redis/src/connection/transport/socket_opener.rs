@@ -54,7 +54,8 @@ impl SocketOpener {
         requests: &Arc<()>,
         tasks: &mut JoinSet<()>,
     ) -> RedisResult<MultiplexedConnection> {
-        let (client, info) = (&self.client, self.client.get_connection_info());
+        let client = &self.client;
+        let info = self.client.get_connection_info();
         #[cfg(feature = "tls-no-provider")]
         if let Some(stream) = self.connect_tls().await? {
             return start(client, stream, config, requests, tasks).await;

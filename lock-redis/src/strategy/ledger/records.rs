@@ -103,7 +103,8 @@ impl Records {
     /// Waits until `find` returns entries.
     pub(super) async fn until_some(&self, find: fn(&Self) -> Vec<Entry>) -> Vec<Entry> {
         loop {
-            let (mut failovers, late) = (self.failovers.subscribe(), self.late.notified());
+            let mut failovers = self.failovers.subscribe();
+            let late = self.late.notified();
             let found = find(self);
             if !found.is_empty() {
                 return found;

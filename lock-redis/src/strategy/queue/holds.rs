@@ -95,7 +95,8 @@ pub(crate) fn by_mode<'a>(batch: &[Renew<'a>]) -> (Vec<Renew<'a>>, Vec<Renew<'a>
 
 /// Puts the answers for the two parts of [`by_mode`] into the order of the batch.
 pub(crate) fn in_order<T>(batch: &[Renew<'_>], (locks, holds): (Vec<T>, Vec<T>)) -> Vec<T> {
-    let (mut locks, mut holds) = (locks.into_iter(), holds.into_iter());
+    let mut locks = locks.into_iter();
+    let mut holds = holds.into_iter();
     let next = |renew: &Renew<'_>| if renew.grant.claim.mode.is_exclusive() { locks.next() } else { holds.next() };
     batch.iter().map(next).map(|answer| answer.expect("each renewal has an answer")).collect()
 }

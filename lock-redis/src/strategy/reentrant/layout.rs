@@ -116,7 +116,8 @@ impl Reader {
     /// Leaves out the hashes that are not locks. A hash that cannot be read counts as a lock.
     async fn without_data(&self, connection: &Connection, names: &[LockKey]) -> Result<Vec<LockKey>, Failure> {
         'read: loop {
-            let (read, mut pipeline) = (self.first_read(), redis::pipe());
+            let read = self.first_read();
+            let mut pipeline = redis::pipe();
             for name in names {
                 pipeline.add_command(read.command(name)).cmd("PTTL").arg(name.as_str());
             }

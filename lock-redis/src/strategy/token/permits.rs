@@ -17,9 +17,12 @@ use crate::strategy::queue::{Queue, holds, options::FairOptions};
 pub(super) fn backend(connection: &Connection, options: &TokenOptions, channel: &Channel, has_batches: bool) -> Lazy {
     let fence_outlives = if options.fencing { options.fence_outlives } else { Duration::ZERO };
     let of_fair = FairOptions::new().with_prefix(&options.prefix).with_fence_outlives(fence_outlives);
-    let (connection, name, pushes) = (connection.clone(), options.unlock.strategy(), channel.pushes());
+    let connection = connection.clone();
+    let name = options.unlock.strategy();
+    let pushes = channel.pushes();
     Lazy::new(move || {
-        let (connection, options) = (connection.clone(), of_fair.clone());
+        let connection = connection.clone();
+        let options = of_fair.clone();
         async move {
             let mut queue = Queue::new(connection.clone(), options.clone(), name).await?;
             queue.is_woken_by_token = pushes;

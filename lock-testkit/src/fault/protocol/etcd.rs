@@ -86,7 +86,8 @@ fn has_events(message: &[u8]) -> Option<bool> {
 
     let mut at = 0;
     while at < message.len() {
-        let (key, value) = (varint(message, &mut at)?, varint(message, &mut at)?);
+        let key = varint(message, &mut at)?;
+        let value = varint(message, &mut at)?;
         if key >> 3 == EVENTS {
             return Some(true);
         }

@@ -101,7 +101,8 @@ impl Http2 {
 
     /// Adds the frames to forward to `ready`. A header block is forwarded only when it is complete.
     fn take(&mut self, bytes: Bytes) -> io::Result<()> {
-        let (kind, flags) = (bytes[3], bytes[4]);
+        let kind = bytes[3];
+        let flags = bytes[4];
         let stream = u32::from_be_bytes([bytes[5] & 0x7f, bytes[6], bytes[7], bytes[8]]);
         let payload = bytes.slice(HEAD..);
         match kind {
@@ -313,7 +314,9 @@ pub(super) mod tests {
 
     /// Splits these pieces. Returns the requests, replies and ends of streams, and all forwarded bytes.
     fn split<'a>(mut http2: Http2, pieces: impl IntoIterator<Item = &'a [u8]>) -> (Vec<(u32, Part)>, Vec<u8>) {
-        let (mut received, mut parts, mut forwarded) = (BytesMut::new(), Vec::new(), Vec::new());
+        let mut received = BytesMut::new();
+        let mut parts = Vec::new();
+        let mut forwarded = Vec::new();
         for piece in pieces {
             received.extend_from_slice(piece);
             while let Some(frame) = http2.split(&mut received).unwrap() {
@@ -373,7 +376,9 @@ pub(super) mod tests {
         for length in [0, 126, 127, 128, 254, 255, 256, 16_383, 16_384, 40_000] {
             let field = (b"name".to_vec(), vec![b'v'; length]);
             let bytes = headers(1, true, std::slice::from_ref(&field));
-            let (mut rest, mut block, mut flags) = (&bytes[..], Vec::new(), Vec::new());
+            let mut rest = &bytes[..];
+            let mut block = Vec::new();
+            let mut flags = Vec::new();
             while let Some(head) = rest.get(..HEAD) {
                 let end = HEAD + usize::from(head[1]) * 256 + usize::from(head[2]);
                 assert!(end <= HEAD + PAYLOAD);

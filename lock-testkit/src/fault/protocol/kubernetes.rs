@@ -124,7 +124,8 @@ impl<'a> Head<'a> {
 
 /// Reads chunks up to the empty one, or until their data `is_enough`. Returns their length and their data.
 fn chunks(received: &[u8], is_enough: impl Fn(&[u8]) -> bool) -> io::Result<Option<(usize, Vec<u8>)>> {
-    let (mut length, mut data) = (0, Vec::new());
+    let mut length = 0;
+    let mut data = Vec::new();
     loop {
         let Some(digits) = position(&received[length..], b"\r\n") else { return Ok(None) };
         let size = String::from_utf8_lossy(&received[length..length + digits]);

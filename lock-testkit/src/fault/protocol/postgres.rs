@@ -135,7 +135,8 @@ impl<T> Postgres<T> {
         while let Some(length) = complete(received, 1)? {
             let bytes = received.split_to(length);
             self.request.bytes.extend_from_slice(&bytes);
-            let (kind, mut body) = (bytes[0], bytes.freeze().slice(5..));
+            let kind = bytes[0];
+            let mut body = bytes.freeze().slice(5..);
             match kind {
                 b'P' => {
                     let (Some(name), Some(sql)) = (text(&mut body), text(&mut body)) else { continue };
@@ -209,7 +210,8 @@ impl<T> Postgres<T> {
 impl Request {
     /// The command and its arguments.
     fn take_words(&mut self) -> Vec<Bytes> {
-        let (prepared, bound) = (mem::take(&mut self.prepared), mem::take(&mut self.bound));
+        let prepared = mem::take(&mut self.prepared);
+        let bound = mem::take(&mut self.bound);
         match bound.first() {
             Some(sql) => iter::once(command(sql)).chain(bound).collect(),
             None if prepared.is_empty() => vec![Bytes::from_static(b"Sync")],

@@ -94,7 +94,9 @@ type Frames = Vec<(u32, Bytes, Part)>;
 
 /// Handles a stream that arrives in chunks, as a proxy does. Returns its frames up to the first error.
 fn split(kind: Kind, direction: Direction, stream: &[u8], cuts: &[Index]) -> (Frames, Option<String>) {
-    let (mut framing, mut received, mut frames) = (kind.begin(), BytesMut::new(), Vec::new());
+    let mut framing = kind.begin();
+    let mut received = BytesMut::new();
+    let mut frames = Vec::new();
     let result = chunks(stream, cuts).into_iter().try_for_each(|chunk| {
         received.extend_from_slice(chunk);
         while let Some(frame) = framing.split(direction, &mut received)? {
@@ -216,7 +218,8 @@ fn grpc_calls() -> impl Strategy<Value = (Calls, Vec<u8>)> {
     let message = prop_oneof![4 => vec(any::<u8>(), 0..8), 1 => (250..300_usize).prop_map(|length| vec![0; length])];
     let call = (vec(message, 0..4), vec(any::<Index>(), 0..4));
     vec(call, 1..4).prop_map(|drawn| {
-        let (mut calls, mut frames) = (Vec::new(), Vec::new());
+        let mut calls = Vec::new();
+        let mut frames = Vec::new();
         for ((messages, cuts), lane) in drawn.into_iter().zip((1..).step_by(2)) {
             let data: Vec<_> = messages.iter().flat_map(|text| http2::tests::message(text)).collect();
             let data = chunks(&data, &cuts).into_iter().map(|payload| http2::tests::frame(DATA, 0, lane, payload));

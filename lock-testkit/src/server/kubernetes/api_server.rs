@@ -136,7 +136,8 @@ impl ApiServer {
     pub(super) fn exchange(&self, method: &str, path: &str, format: &str, body: &str) -> io::Result<String> {
         let mut stream = TcpStream::connect(self.plain_addr())?;
         stream.set_read_timeout(Some(SERVER_TIMEOUT))?;
-        let (token, length) = (&self.token, body.len());
+        let token = &self.token;
+        let length = body.len();
         let head = format!("{method} {path} HTTP/1.0\r\nAuthorization: Bearer {token}\r\nContent-Length: {length}");
         stream.write_all(format!("{head}\r\nContent-Type: application/{format}\r\n\r\n{body}").as_bytes())?;
         let mut answer = String::new();

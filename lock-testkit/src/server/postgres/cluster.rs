@@ -91,12 +91,14 @@ pub(crate) struct Tls {
 impl Tls {
     /// Writes the files into the directory of a server, and returns the configuration for them.
     pub(super) fn install(&self, directory: &Path) -> io::Result<String> {
-        let (certificate, key) = (directory.join("tls.crt"), directory.join("tls.key"));
+        let certificate = directory.join("tls.crt");
+        let key = directory.join("tls.key");
         fs::write(&certificate, &self.certificate)?;
         // The server refuses a key that others may read.
         system::create_private(&key)?.write_all(self.key.as_bytes())?;
         give(&key)?;
-        let (certificate, key) = (quoted(&certificate), quoted(&key));
+        let certificate = quoted(&certificate);
+        let key = quoted(&key);
         Ok(format!("ssl = on\nssl_cert_file = {certificate}\nssl_key_file = {key}\n"))
     }
 }

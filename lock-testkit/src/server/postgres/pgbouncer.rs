@@ -215,7 +215,9 @@ impl PgBouncerBuilder<'_> {
             fs::write(config_path(directory.path()), self.config_file(directory.path(), port.number()))?;
             match run(&program, directory.path(), port.number()) {
                 Ok(process) => {
-                    let (process, server, server_addr) = (Mutex::new(process), self.server.url(), self.server.addr());
+                    let process = Mutex::new(process);
+                    let server = self.server.url();
+                    let server_addr = self.server.addr();
                     return Ok(PgBouncer { process, program, directory, port, server, server_addr });
                 }
                 Err(error) if error.kind() == io::ErrorKind::AddrInUse && tries < PORTS_TRIED => {}
@@ -225,7 +227,8 @@ impl PgBouncerBuilder<'_> {
     }
 
     fn config_file(&self, directory: &Path, port: u16) -> String {
-        let (server, directory) = (self.server.port(), directory.display());
+        let server = self.server.port();
+        let directory = directory.display();
         format!(
             "[databases]\n{NAME} = host=127.0.0.1 port={server}\n\
              [pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir = {directory}\n\

@@ -36,7 +36,9 @@ impl Primary {
         fs::write(data.join("postgresql.auto.conf"), "")?;
         File::create(data.join("standby.signal"))?;
         let link = Proxy::start_opaque(self.addr)?;
-        let (host, port, name) = (link.addr().ip(), link.addr().port(), name(&link));
+        let host = link.addr().ip();
+        let port = link.addr().port();
+        let name = name(&link);
         let config = format!("primary_conninfo = 'host={host} port={port} user={NAME} application_name={name}'\n");
         Ok((link, config))
     }

@@ -343,7 +343,8 @@ impl PostgresServerBuilder {
         }
         let program = Program { path: programs.path("postgres"), environment: self.environment };
         let (process, port) = start(&program, directory.path(), &self.config)?;
-        let (process, has_tls) = (Mutex::new(process), self.tls.is_some());
+        let process = Mutex::new(process);
+        let has_tls = self.tls.is_some();
         let server = PostgresServer { process, program, directory, port, password: self.password, has_tls, link };
         if let (Some(primary), Some(link)) = (&self.primary, &server.link) {
             primary.await_replica(link, self.is_synchronous)?;

@@ -48,7 +48,8 @@ impl Session {
 
     /// Reads the messages until the server is ready for the next query.
     fn rows(&mut self) -> io::Result<Rows> {
-        let (mut rows, mut failure) = (Rows::new(), None);
+        let mut rows = Rows::new();
+        let mut failure = None;
         loop {
             let (kind, body) = match self.receive() {
                 // After a fatal error the server closes the connection.

@@ -101,9 +101,12 @@ impl RedisCluster {
     /// If a node refuses a command or does not answer; `TimedOut` if the nodes do not agree within 60 s.
     pub fn move_slot(&self, slot: u16, to: usize) -> RedisResult<()> {
         let from = self.master_of(slot)?;
-        let (source, target) = (&self[from], &self[to]);
-        let (source_id, target_id) = (id(source)?, id(target)?);
-        let (number, slot) = (slot, slot.to_string());
+        let source = &self[from];
+        let target = &self[to];
+        let source_id = id(source)?;
+        let target_id = id(target)?;
+        let number = slot;
+        let slot = slot.to_string();
         target.command::<()>(&["CLUSTER", "SETSLOT", &slot, "IMPORTING", &source_id])?;
         source.command::<()>(&["CLUSTER", "SETSLOT", &slot, "MIGRATING", &target_id])?;
         loop {

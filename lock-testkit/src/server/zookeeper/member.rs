@@ -45,7 +45,8 @@ impl Program {
                 env::join_paths(JARS.map(|jar| debian.join(jar))).expect("our paths have no colon")
             }
             None => {
-                let (jar, debian) = (JARS[0], debian.display());
+                let jar = JARS[0];
+                let debian = debian.display();
                 return Err(missing(format!(
                     "{jar} is not in {debian}; install Debian's package `zookeeper` (the service need not run), or set \
                      {VARIABLE} to the class path of a ZooKeeper server"

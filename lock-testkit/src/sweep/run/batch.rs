@@ -45,7 +45,8 @@ impl Run {
 
     /// Takes the guards, on which their clients no longer rely.
     pub(super) fn end_each(&self) -> Vec<HeldOfBatch> {
-        let (batch, keys) = (std::mem::take(&mut *lock(&self.batch)), Vec::from_iter(self.keys()));
+        let batch = std::mem::take(&mut *lock(&self.batch));
+        let keys = Vec::from_iter(self.keys());
         batch.iter().for_each(|held| keys[held.key].ends(held.number, Moment::now()));
         batch
     }

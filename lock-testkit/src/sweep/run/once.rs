@@ -168,7 +168,8 @@ impl Run {
             lock(&self.jobs.successes).push(Success { at: Moment::now(), until, watch: None });
             let record = self.second();
             if let Some(first) = record.holders().first() {
-                let (other, left) = (first.client, first.deadline.remaining());
+                let other = first.client;
+                let left = first.deadline.remaining();
                 record.violated(format_args!(
                     "{client} runs the job again, {left:.1?} before the record of {other} ends"
                 ));

@@ -89,7 +89,9 @@ impl Run {
         retry: Retry,
         call: impl Future<Output = Result<T>> + Send,
     ) -> Option<T> {
-        let (start, healthy, replies) = (Moment::now(), *lock(&self.healthy), self.network.replies_to(client));
+        let start = Moment::now();
+        let healthy = *lock(&self.healthy);
+        let replies = self.network.replies_to(client);
         let error = match call.await {
             Ok(answer) => return Some(answer),
             Err(error) => error,
@@ -114,7 +116,8 @@ impl Run {
     /// Waits for as long as a step may take, and returns that time. It is longer on an overloaded machine, but not
     /// endless, because a client that hangs may be what slows the rival.
     pub(super) async fn step_timeout(&self) -> Duration {
-        let (healthy, mut max_wait) = (*lock(&self.healthy), Duration::ZERO);
+        let healthy = *lock(&self.healthy);
+        let mut max_wait = Duration::ZERO;
         while max_wait < STEP_TIMEOUT * 5 && !self.was_prompt_since(healthy) {
             sleep(STEP_TIMEOUT).await;
             max_wait += STEP_TIMEOUT;

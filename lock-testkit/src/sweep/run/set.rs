@@ -17,7 +17,8 @@ pub(super) struct HeldSet {
 
 impl Run {
     pub(super) async fn acquire_all(self: Arc<Self>, client: &'static str, order: [usize; 2]) {
-        let (locks, keys) = (&self.clients[client].locks, [&self.checks.key, &self.second().key]);
+        let locks = &self.clients[client].locks;
+        let keys = [&self.checks.key, &self.second().key];
         let set = locks.all(order.map(|at| lock_of(locks, keys[at], Lease::renewed(self.ttl))));
         let Some(guard) = self.call(client, Retry::Always, set.expect("the set is valid").acquire()).await else {
             return;

@@ -154,7 +154,8 @@ impl Run {
     }
 
     async fn write(&self) -> Option<()> {
-        let (transactions, held) = (self.target.transactions()?, self.oldest()?);
+        let transactions = self.target.transactions()?;
+        let held = self.oldest()?;
         let pause = Box::pin(async {
             sleep(held.guard.remaining().min(self.ttl) + PAUSE * 2).await;
             self.is_write_stale.get_or_init(|| self.checks.has_writer_after(held.number));

@@ -16,14 +16,16 @@ const CROWD: usize = 12;
 impl Run {
     /// Waits for less time than an outage lasts, so that a failure can be the last thing that this call sees.
     pub(super) async fn visit(&self, client: &'static str) {
-        let (wanted, max_wait) = (self.wanted_by(client, Lease::renewed(self.ttl)), self.ttl / 4);
+        let wanted = self.wanted_by(client, Lease::renewed(self.ttl));
+        let max_wait = self.ttl / 4;
         if let Some(guard) = self.call(client, Retry::within(max_wait), wanted.acquire_within(max_wait)).await {
             self.hold_briefly(client, self.case.plot.mode, guard).await;
         }
     }
 
     pub(super) async fn wait_in_each_mode(self: Arc<Self>, client: &'static str) {
-        let (run, locks) = (&*self, &self.clients[client].locks);
+        let run = &*self;
+        let locks = &self.clients[client].locks;
         let modes = [Mode::Shared, Mode::Shared, self.case.plot.mode, Mode::Exclusive];
         let tasks = modes.into_iter().filter(|mode| locks.backend().supports(*mode)).map(|mode| async move {
             let wanted = lock_of(locks, &run.checks.key, Lease::renewed(run.ttl)).with_mode(mode);

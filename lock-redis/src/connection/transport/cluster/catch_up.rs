@@ -96,12 +96,14 @@ impl Cluster {
     /// Asks all nodes for the slots, and takes the most frequent answer. That needs no majority, because nodes that are
     /// down or have been removed must not stop the locks at the others.
     async fn follow_most_nodes(&self, limit: Duration) -> Result<(), Failure> {
-        let (ours, replicas) = (self.known_masters(), self.topology().replicas.clone());
+        let ours = self.known_masters();
+        let replicas = self.topology().replicas.clone();
         let replicas = replicas.into_iter().map(|replica| self.options.reachable(replica));
         let nodes: HashSet<_> = ours.iter().chain(&self.seeds).cloned().chain(replicas).collect();
         let mut answers: FuturesUnordered<_> =
             nodes.iter().map(|node| async move { (node, self.ask_for_slots(node, limit).await) }).collect();
-        let (mut votes, mut failed) = (Vec::new(), Vec::new());
+        let mut votes = Vec::new();
+        let mut failed = Vec::new();
         while let Some((node, answer)) = answers.next().await {
             match answer {
                 // A node that has just been started or reset.

@@ -84,7 +84,8 @@ impl Probes {
 
 /// Returns `None` if a master that may have locks gets no key.
 fn keys_for(prefixes: &BTreeSet<String>, slots: &[Slots]) -> Option<HashMap<Address, String>> {
-    let (masters, mut keys) = (masters_in(slots).len(), HashMap::new());
+    let masters = masters_in(slots).len();
+    let mut keys = HashMap::new();
     for prefix in prefixes {
         // With a hash tag in the prefix, all its locks are at one master.
         let is_tagged = hashed(prefix) != prefix;

@@ -48,7 +48,8 @@ pub(super) fn slot_of(command: &Cmd) -> Option<u16> {
 /// replicas.
 pub(super) fn slots(range: &Value, answered_by: &Address) -> Option<Slots> {
     let [first, last, master, ..] = range.as_sequence()? else { return None };
-    let (first, last) = (from_redis_value_ref(first).ok()?, from_redis_value_ref(last).ok()?);
+    let first = from_redis_value_ref(first).ok()?;
+    let last = from_redis_value_ref(last).ok()?;
     Some(Slots { first, last, master: node(master, answered_by)? })
 }
 

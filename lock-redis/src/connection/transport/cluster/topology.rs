@@ -107,7 +107,8 @@ impl Cluster {
         known.extend(self.seeds.iter().cloned());
         let mut asked: FuturesUnordered<_> =
             known.iter().map(|address| async move { (address, self.ask_for_slots(address, limit).await) }).collect();
-        let (mut from_suspect, mut failed) = (None, Vec::new());
+        let mut from_suspect = None;
+        let mut failed = Vec::new();
         while let Some((address, answer)) = asked.next().await {
             match answer {
                 // A node that has just been started or reset.
@@ -147,7 +148,8 @@ impl Cluster {
         question: Request<'_>,
         limit: Duration,
     ) -> Result<Value, Failure> {
-        let (node, asked_at) = (self.node(address)?, Moment::now());
+        let node = self.node(address)?;
+        let asked_at = Moment::now();
         let answer = node.requests.send(question, limit).await?;
         node.requests.limit().note_delay(Moment::now().saturating_duration_since(asked_at));
         Ok(answer)

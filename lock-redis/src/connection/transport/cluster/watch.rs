@@ -75,11 +75,13 @@ impl Watch {
 
 /// Makes `cluster` follow its failovers. It never returns.
 pub(crate) async fn run(cluster: &Cluster) {
-    let (mut round, mut due) = (Vec::new(), Instant::now() + INTERVAL);
+    let mut round = Vec::new();
+    let mut due = Instant::now() + INTERVAL;
     let mut all_slots_due = Instant::now() + ALL_SLOTS_INTERVAL;
     let mut idle_check_due = Instant::now() + IDLE_INTERVAL;
     // The checks run concurrently, so a silent master delays no other. Each master has at most one check.
-    let (mut checks, mut asked) = (FuturesUnordered::new(), HashSet::new());
+    let mut checks = FuturesUnordered::new();
+    let mut asked = HashSet::new();
     let start = fastrand::usize(..);
     loop {
         tokio::select! {
@@ -152,7 +154,8 @@ impl Cluster {
 
     /// Asks one master. If it names another set of masters, they all vote.
     async fn check(&self, master: &Address, question: Question) {
-        let (ours, limit) = (self.known_masters(), self.options.login_timeout());
+        let ours = self.known_masters();
+        let limit = self.options.login_timeout();
         if !ours.contains(master) {
             return;
         }

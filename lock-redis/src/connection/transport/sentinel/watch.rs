@@ -77,7 +77,8 @@ impl Watch<'_> {
     /// Keeps asking one sentinel. Returns when its answer has decided a failover, so that the caller reconnects. Behind
     /// a load balancer, the connection could otherwise stay with an outdated sentinel that decides again and again.
     async fn ask_on_one_connection(&self, index: usize, sentinel: &Client) -> RedisResult<()> {
-        let (options, mut tasks) = (&self.reconnector.options, JoinSet::new());
+        let options = &self.reconnector.options;
+        let mut tasks = JoinSet::new();
         let limit = options.login_timeout();
         let mut config = AsyncConnectionConfig::new().set_response_timeout(Some(limit));
         let has_pushes = sentinel.get_connection_info().redis_settings().protocol() != ProtocolVersion::RESP2;
@@ -97,7 +98,8 @@ impl Watch<'_> {
             tracing::debug!(sentinel = &*name(sentinel), code, "the subscription is refused; asking at intervals");
         }
         loop {
-            let (switched, asked_at) = (self.switched.notified(), Moment::now());
+            let switched = self.switched.notified();
+            let asked_at = Moment::now();
             if let Some(master) = master_address(&mut connection, &self.sentinels.name).await?
                 && let master = options.reachable(master)
                 && self.count(index, &master.to_string().into(), asked_at)
