@@ -56,10 +56,19 @@ impl Files {
         assert!(ended.messages.contains(message), "{store}: {}", ended.messages);
     }
 
+    /// Joins files that each begin with a byte order mark, as `cat` does.
+    fn join_marked(&self, name: &str, parts: [&str; 2]) {
+        let marked = |part| format!("\u{feff}{}", fs::read_to_string(self.path(part)).unwrap());
+        self.write(name, &parts.map(marked).concat());
+    }
+
     /// `store` ends with `?` or `&`, and its servers demand a client certificate.
     fn check(&self, store: &str) {
         let complete = format!("{store}sslrootcert=ca.crt&sslcert=own.crt&sslkey=own.key");
         self.expect(&complete, 0, "");
+        self.join_marked("bundle.crt", ["other-ca.crt", "ca.crt"]);
+        self.join_marked("client.pem", ["own.crt", "own.key"]);
+        self.expect(&format!("{store}sslrootcert=bundle.crt&sslcert=client.pem&sslkey=client.pem"), 0, "");
         let elsewhere = self.hasp(&complete, "run job -- env --chdir=/ hasp status job");
         assert!(!elsewhere.messages.contains("cannot use the file"), "{elsewhere:?}");
         let doctor = self.hasp(&complete, "doctor --json");
@@ -82,6 +91,8 @@ fn a_redis_and_a_redlock_take_a_private_ca_and_a_client_certificate() {
 
     files.write("both.pem", &format!("\u{feff}{}{}", files.own.server(), files.own.key()).replace('\n', "\r\n"));
     files.write("locked.key", &files.own.key().replace("PRIVATE KEY", "ENCRYPTED PRIVATE KEY"));
+    files.write("trusted.crt", &files.own.authority().replace("CERTIFICATE", "TRUSTED CERTIFICATE"));
+    files.expect(&format!("{url}?sslrootcert=trusted.crt"), 64, "convert it with `openssl x509");
     for (query, code, message) in [
         ("sslcert=both.pem", 0, ""),
         ("sslcert=other.crt&sslkey=other.key", 69, "client certificate"),
@@ -162,6 +173,7 @@ fn postgres_takes_a_private_ca_and_a_client_certificate() {
 
     let store = server.url() + "?sslcert=own.crt&sslkey=own.key";
     files.write("bom.crt", &format!("\u{feff}{}", files.own.authority()));
+    files.write("trusted.crt", &files.own.authority().replace("CERTIFICATE", "TRUSTED CERTIFICATE"));
     for (query, code, message) in [
         ("sslmode=require", 0, ""),
         ("sslmode=require&sslrootcert=ca.crt", 0, ""),
@@ -170,6 +182,7 @@ fn postgres_takes_a_private_ca_and_a_client_certificate() {
         ("sslrootcert=other-ca.crt", 0, "has no effect with sslmode=prefer"),
         ("sslmode=verify-full&sslrootcert=missing.crt", 69, "`missing.crt` of `sslrootcert`"),
         ("sslmode=verify-full&sslrootcert=bom.crt", 0, ""),
+        ("sslmode=verify-full&sslrootcert=trusted.crt", 69, "convert it with `openssl x509"),
         ("sslrootcert=system", 69, "its CA is unknown"),
     ] {
         files.expect(&format!("{store}&{query}"), code, message);

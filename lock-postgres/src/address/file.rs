@@ -42,13 +42,18 @@ impl File {
             let mut bytes = Vec::new();
             match fs::File::open(path).and_then(|file| file.take(MAX_BYTES + 1).read_to_end(&mut bytes)) {
                 Ok(size) if size as u64 > MAX_BYTES => return Err(io::Error::other("it is larger than 4 MiB")),
-                Ok(_) => *last = Some(String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').into()),
+                Ok(_) => *last = Some(without_byte_order_marks(&String::from_utf8_lossy(&bytes)).into()),
                 // The program may have dropped its privileges since the last read.
                 Err(error) => return last.clone().ok_or(error),
             }
         }
         Ok(last.clone().unwrap_or_default())
     }
+}
+
+/// A file may begin with such a mark, and so may each of the PEM files that were joined into it.
+fn without_byte_order_marks(text: &str) -> String {
+    text.trim_start_matches('\u{feff}').replace("\u{feff}-----BEGIN", "\n-----BEGIN")
 }
 
 impl fmt::Display for File {

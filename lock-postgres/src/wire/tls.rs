@@ -42,6 +42,11 @@ pub(super) fn connector(security: &Security, host: &Host, login: &Login) -> Resu
 }
 
 fn certificates(pem: &str, parameter: &str) -> Result<Vec<CertificateDer<'static>>, String> {
-    let found = tls::certificates(pem.trim_start().as_bytes());
-    found.filter(|found| !found.is_empty()).ok_or_else(|| format!("`{parameter}` contains no complete certificate"))
+    match tls::certificates(pem.trim_start().as_bytes()) {
+        Some(found) if !found.is_empty() => Ok(found),
+        _ if pem.contains("BEGIN TRUSTED CERTIFICATE") => Err(format!(
+            "`{parameter}` has OpenSSL's own form of a trusted certificate, so convert it with `openssl x509 -in FILE`"
+        )),
+        _ => Err(format!("`{parameter}` contains no complete certificate")),
+    }
 }

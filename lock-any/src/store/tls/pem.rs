@@ -51,6 +51,10 @@ fn read_certificates(parameter: &str, file: &str) -> Result<(String, Vec<Certifi
     let text = read_pem(parameter, file)?;
     match tls::certificates(text.as_bytes()) {
         Some(certificates) if !certificates.is_empty() => Ok((text, certificates)),
+        _ if text.contains("BEGIN TRUSTED CERTIFICATE") => {
+            let problem = "it has OpenSSL's own form of a trusted certificate; convert it with `openssl x509 -in FILE`";
+            Err(unusable(parameter, file, problem))
+        }
         _ => Err(unusable(parameter, file, "it contains no complete certificate; name a PEM file")),
     }
 }
@@ -61,7 +65,8 @@ fn read_pem(parameter: &str, file: &str) -> Result<String, String> {
         return Err(format!("`{parameter}` contains PEM itself; write that into a file, and name the file"));
     }
     match input::read_file(Path::new(file), FILE_LIMIT) {
-        Ok(text) => Ok(format!("{}\n", input::clean(&text))),
+        // Files that were joined may each begin with a byte order mark, which would hide the line that follows.
+        Ok(text) => Ok(format!("{}\n", input::clean(&text).replace('\u{feff}', "\n"))),
         Err(error) => Err(unusable(parameter, file, &format!("{error}; name a readable PEM file"))),
     }
 }
