@@ -5,7 +5,7 @@ use std::os::unix::fs::symlink;
 use std::process::Stdio;
 
 use lock_testkit::support::block_until;
-use lock_testkit::{Certificates, RedisServer, TempFolder};
+use lock_testkit::{Certificates, RedisSentinel, RedisServer, TempFolder};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair, date_time_ymd};
 
 use crate::program::{Running, hasp, outcome, run};
@@ -135,4 +135,22 @@ fn a_space_after_a_new_password_is_reported() {
     drop(input);
     let ended = holder.end();
     assert!(ended.code == 0 && ended.messages.contains("the new password in its file"), "{ended:?}");
+}
+
+#[test]
+fn a_plain_url_that_leads_to_a_replica_or_a_sentinel_is_told_the_url_for_sentinel() {
+    let group = RedisSentinel::start().unwrap();
+    group.set_automatic_failover(false).unwrap();
+    for server in [&group.servers()[1], &group.sentinels()[0]] {
+        let ended = run(&server.url(), "run --no-wait job -- true");
+        assert!(ended.code != 0 && ended.messages.contains(" redis-sentinel://"), "{ended:?}");
+        assert!(!ended.messages.contains("Connection::"), "{ended:?}");
+    }
+}
+
+#[test]
+fn a_full_server_is_reported_with_the_parameter_that_keeps_fewer_tokens() {
+    let server = RedisServer::builder().config("maxmemory", "1").start().unwrap();
+    let ended = run(&server.url(), "run --no-wait job -- true");
+    assert!(ended.code == 69 && ended.messages.contains("with ?retention="), "{ended:?}");
 }

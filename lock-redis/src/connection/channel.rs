@@ -6,7 +6,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, Either, join, join3};
+use futures_util::future::{BoxFuture, Either, join3, try_join};
 use lock_core::backend::wait::{self, Attempt};
 use lock_core::backend::{Grant, Stop, WakeUp};
 use lock_core::cli::NO_DANGER;
@@ -52,9 +52,10 @@ impl Channel {
     async fn probe_on(connection: &Connection, sample: &str, backend: &str) -> Result<Self> {
         connection.transport().open_pubsub().await.map_err(|failure| explain(&failure.at_start(), backend, CONNECT))?;
         let permissions = if connection.checks_later() {
-            let (checked, permissions) =
-                join(connection.transport().check_server(), permissions(connection, sample, backend)).await;
-            checked.and(permissions)?
+            // A failed check ends the test, which would otherwise blame the permissions for an unsuitable server.
+            let ((), permissions) =
+                try_join(connection.transport().check_server(), permissions(connection, sample, backend)).await?;
+            permissions
         } else {
             permissions(connection, sample, backend).await?
         };

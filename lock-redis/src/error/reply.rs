@@ -9,7 +9,14 @@ pub(crate) const UNKNOWN_HASH: &str = "UNKNOWNHASH";
 
 /// The kind and the advice for an error reply, by its first word.
 pub(super) fn diagnose_code(code: &str, detail: &str) -> (ErrorKind, Advice) {
-    const REPLICA: (ErrorKind, &str) = (ErrorKind::Unavailable, "it is a replica, so connect to the master");
+    const REPLICA: (ErrorKind, Advice) = (
+        ErrorKind::Unavailable,
+        Advice::about(
+            Remedy::Code,
+            "it is a replica, so connect to the master, which under Sentinel needs {`Connection::connect_sentinel`, or \
+             with lock-any }redis-sentinel://HOST,HOST/MASTER",
+        ),
+    );
     const RECONFIGURED: (ErrorKind, &str) =
         (ErrorKind::Unavailable, "the cluster is down or being reconfigured, so try again");
     /// How a cluster refuses a command inside a script.
@@ -19,9 +26,8 @@ pub(super) fn diagnose_code(code: &str, detail: &str) -> (ErrorKind, Advice) {
     let about = |kind, remedy, text| (kind, Advice::about(remedy, text));
     let (kind, text) = match code {
         "LOADING" => (ErrorKind::Unavailable, "it is still loading its data, so try again later"),
-        "READONLY" | "REDIRECT" | "UNBLOCKED" => REPLICA,
-        "ERR" if detail.contains("cannot be used with replica") => REPLICA,
-        "MASTERDOWN" => (ErrorKind::Unavailable, "it is a replica without its master, so connect to the master"),
+        "READONLY" | "MASTERDOWN" | "REDIRECT" | "UNBLOCKED" => return REPLICA,
+        "ERR" if detail.contains("cannot be used with replica") => return REPLICA,
         "BUSY" | "UNKILLABLE" => (ErrorKind::Unavailable, "a long script blocks it, see SCRIPT KILL"),
         "TRYAGAIN" | "CLUSTERDOWN" => RECONFIGURED,
         "ERR" if NOT_SERVED.iter().any(|words| detail.contains(words)) => RECONFIGURED,
@@ -44,7 +50,11 @@ pub(super) fn diagnose_code(code: &str, detail: &str) -> (ErrorKind, Advice) {
         {
             (ErrorKind::Rejected, "check the number of the database in the URL, and the user's permission for it")
         }
-        "OOM" => (ErrorKind::Rejected, "its memory is full, so raise maxmemory or free memory"),
+        "OOM" => {
+            let text = "its memory is full, so raise maxmemory or free memory, and if you use many names, keep their \
+                        fencing tokens for less than a day with {`with_fence_outlives`, or in a URL }?retention=1h";
+            return about(ErrorKind::Rejected, Remedy::Code, text);
+        }
         "MISCONF" => (ErrorKind::Rejected, "it cannot save to its disk and refuses writes, see its log"),
         "NOPERM" => (ErrorKind::Rejected, "grant the user the missing permission (docs/stores/redis.md#permissions)"),
         "NOAUTH" | "WRONGPASS" => return about(ErrorKind::Rejected, Remedy::Login, "check user and password"),
