@@ -25,7 +25,11 @@ pub(super) async fn connect(store: &mut Store, options: &Options) -> Result<(Arc
         Ok(backend) => return Ok((backend, Duration::ZERO)),
         Err(failure) => failure,
     };
-    while options.wait_for_store && failure.is_temporary() && end.remaining() > PAUSE {
+    if failure.is_temporary() && !options.wait_for_store {
+        failure.message += ", or add --wait-for-store if the store may start later";
+        return Err(failure);
+    }
+    while failure.is_temporary() && end.remaining() > PAUSE {
         if options.restart && report_at.remaining().is_zero() {
             tracing::warn!("{failure}; trying again");
             report_at = Moment::now().saturating_add(LONGEST_OUTAGE);

@@ -165,8 +165,20 @@ fn the_wait_for_the_store_ends_with_wait_or_with_the_record() {
         Running::start(&mut hasp(&format!("redis://{closed}"), &line))
     };
     for job in ["--wait 3s", "-w 3", "--at-most-once 1 --keep 3s"].map(start) {
-        assert_eq!(job.end().code, 69);
+        let ended = job.end();
+        assert!(ended.code == 69 && !ended.messages.contains("--wait-for-store"), "{ended:?}");
     }
+}
+
+#[test]
+fn a_store_that_is_down_at_the_start_is_reported_with_the_option_that_waits_for_it() {
+    let closed = WrongAddress::closed().unwrap();
+    let down = run(&format!("redis://{closed}"), "run k --connect-limit 1s -- true");
+    assert!(down.code == 69 && down.messages.contains("--wait-for-store"), "{down:?}");
+
+    let server = RedisServer::builder().password("secret").start().unwrap();
+    let refused = run(&format!("redis://:wrong@{}", server.addr()), "run k -- true");
+    assert!(refused.code == 69 && !refused.messages.contains("--wait-for-store"), "{refused:?}");
 }
 
 #[test]
