@@ -26,10 +26,15 @@ impl Failure {
 
     /// The file system has refused to `action` the `path`.
     pub(crate) fn io(action: &str, path: &Path, error: io::Error) -> Self {
+        Self::io_with_advice(action, path, error, "give this user access, or use another directory")
+    }
+
+    /// Like [`io`](Self::io), with the advice for a missing permission.
+    pub(crate) fn io_with_advice(action: &str, path: &Path, error: io::Error, if_denied: &str) -> Self {
         use io::ErrorKind::*;
 
         let (kind, effect, remedy) = match error.kind() {
-            PermissionDenied => (ErrorKind::Rejected, Effect::None, "give this user access, or use another directory"),
+            PermissionDenied => (ErrorKind::Rejected, Effect::None, if_denied),
             StorageFull | QuotaExceeded => (ErrorKind::Rejected, Effect::None, "free some space on its file system"),
             ReadOnlyFilesystem => (ErrorKind::Rejected, Effect::None, "use a directory on a writable file system"),
             NotFound | NotADirectory | AlreadyExists | InvalidFilename | InvalidInput => {

@@ -102,7 +102,8 @@ pub(crate) fn open(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
 
 /// Creates the directory of a store if it is missing, and checks that it can keep locks.
 pub(crate) fn prepare(directory: &Path, is_private: bool) -> Result<Access> {
-    let failed = |action, error| Failure::io(action, directory, error);
+    let failed =
+        |action, error| Failure::io_with_advice(action, directory, error, &advice_for_access(directory, is_private));
     let refused = |reason| Err(Failure::new(ErrorKind::Rejected, format!("`{}` {reason}", directory.display())));
     DirBuilder::new()
         .recursive(true)
@@ -131,6 +132,21 @@ pub(crate) fn prepare(directory: &Path, is_private: bool) -> Result<Access> {
     let all = AccessFlags::R_OK | AccessFlags::W_OK | AccessFlags::X_OK;
     eaccess(directory, all).map_err(|error| failed("write to the directory", error.into()))?;
     Ok(Access { directory: directory.to_owned(), user: found.uid(), group: found.gid(), mode: found.mode() & 0o2777 })
+}
+
+/// How this user gets access to the directory of a store.
+fn advice_for_access(directory: &Path, is_private: bool) -> String {
+    let path = format!("'{}'", directory.display().to_string().replace('\'', r"'\''"));
+    let remedy = match fs::metadata(directory).map_err(|error| error.kind()) {
+        Err(io::ErrorKind::PermissionDenied) => "let this user enter each directory above it".to_owned(),
+        _ if is_private => format!("run as root `install -d -m 700 -o {} {path}`", geteuid()),
+        Err(_) => format!("create it as root for a group of its users, with `install -d -m 2770 -g GROUP {path}`"),
+        Ok(_) => format!(
+            "if it has only locks, share it as root with a group of its users, with `chgrp -R GROUP {path} && chmod -R \
+             g+rwX {path}`"
+        ),
+    };
+    format!("use another directory, or {remedy}")
 }
 
 /// The owner, the mode and the ACL of a store's directory. Everything in it gets the same, so that every user of the

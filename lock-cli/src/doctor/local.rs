@@ -25,17 +25,26 @@ pub(super) fn check(named: Option<&Path>, is_open: bool) -> Vec<Finding> {
     if !is_open {
         return Vec::new();
     }
-    let meaning = "only processes on this machine that use this directory exclude each other";
-    let topology = Finding::note("topology", "one machine", meaning).fix("for several machines, use a server");
     let found = named.map_or_else(|| "the default folder of this user".to_owned(), |named| named.display().to_string());
     let directory = || named.map_or_else(Local::default_folder, |named| Ok(named.to_owned())).map_err(io::Error::other);
     let persistence = directory().and_then(|directory| persistence(&directory, found));
     let permissions = directory().and_then(|directory| permissions(&directory));
     vec![
-        topology,
+        topology(named),
         persistence.unwrap_or_else(|error| Finding::unchecked("persistence", error)).unless("the directory is deleted"),
         permissions.unwrap_or_else(|error| Finding::unchecked("rights", error)),
     ]
+}
+
+fn topology(named: Option<&Path>) -> Finding {
+    if named.is_some() {
+        let meaning = "only processes on this machine that use this directory exclude each other";
+        return Finding::note("topology", "one machine", meaning).fix("for several machines, use a server");
+    }
+    let meaning = "only this user's processes on this machine exclude each other, because each user, \
+                   including root, has a separate directory";
+    let fix = "for several users, name a shared directory as local:DIRECTORY, and for several machines, use a server";
+    Finding::note("topology", "one machine", meaning).fix(fix)
 }
 
 fn persistence(directory: &Path, found: String) -> io::Result<Finding> {
@@ -104,5 +113,18 @@ fn unless_gone<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         result => result.map(Some),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A test of the program would need the default directory, which is in the user's home.
+    #[test]
+    fn only_the_default_directory_is_said_to_exclude_no_other_user() {
+        let is_for_one_user = |named| format!("{:?}", topology(named)).contains("only this user's processes");
+        assert!(is_for_one_user(None));
+        assert!(!is_for_one_user(Some(Path::new("/var/lib/hasp"))));
     }
 }

@@ -96,6 +96,25 @@ fn doctor_finds_the_locks_from_before_a_directory_was_shared_and_its_advice_shar
 }
 
 #[test]
+fn the_error_for_a_directory_without_access_has_the_command_that_gives_it() {
+    let machine = Machine::new();
+    let store = r#"export HASP_STORE="local:it's locks/ours";"#;
+    // The modes also deny access to an owner that is not root.
+    let missing = r#"mkdir -m 555 "it's locks""#;
+    let private = r#"mkdir -m 755 "it's locks"; ./hasp run job -- true; chmod 500 "it's locks/ours""#;
+    for setup in [missing, private] {
+        machine.must(&format!(r#"{store} rm -rf "it's locks"; {setup}"#));
+        let refused = machine.shell(&format!("{store} set +x; $bob ./hasp run job -- true"));
+        assert_eq!(refused.code, 69, "{refused:?}");
+
+        let command = refused.messages.rsplit('`').nth(1).unwrap().replace("GROUP", "$GROUP");
+        let as_root = format!(r#"chmod -R u+w "it's locks"; {command}"#);
+        machine
+            .must(&format!(r#"{store} {as_root}; for user in "$bob" "$cat"; do $user ./hasp run job -- true; done"#));
+    }
+}
+
+#[test]
 fn doctor_finds_a_directory_that_the_system_empties_also_behind_a_link() {
     for (parent, meaning) in [("/dev/shm", "a reboot deletes"), ("/var/tmp", "may empty")] {
         let directory = tempfile::tempdir_in(parent).unwrap();
