@@ -14,7 +14,7 @@ use crate::report::html::overview_picture::picture;
 /// writes these reports again from the JSON file, for example with a newer version of Hasp.
 #[derive(Debug, Args)]
 pub(crate) struct Report {
-    /// The JSON file of the earlier run, such as target/hasp/compare-1.json.
+    /// The JSON file of the earlier run, such as target/hasp/compare-1.json. It may have up to 64 MiB.
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// Also draw the overview into this file, as SVG.

@@ -1,5 +1,7 @@
 //! Reads the JSON file of an earlier comparison.
 
+use std::fs::File;
+use std::io::{self, Read as _};
 use std::path::Path;
 
 use lock_lab::failure::Failure;
@@ -9,11 +11,14 @@ use serde::Deserialize;
 use super::data::{Comparison, FORMAT};
 use crate::exit::Misuse;
 
+/// Far more than the file of a full comparison.
+const MAX_MEBIBYTES: u64 = 64;
+
 /// Reads a `compare.json`.
 ///
 /// # Errors
 ///
-/// If the file cannot be read, or if it is not a comparison in the format of this version.
+/// If the file cannot be read or is too large, or if it is not a comparison in the format of this version.
 pub(crate) fn read(path: &Path) -> Result<Comparison, Failure> {
     #[derive(Deserialize)]
     struct AnyFormat {
@@ -22,7 +27,7 @@ pub(crate) fn read(path: &Path) -> Result<Comparison, Failure> {
 
     let misuse = |problem: String| Misuse(format!("{}: {problem}", path.display()));
     let damaged = |error| misuse(format!("the file is damaged: {error}"));
-    let text = decode(&std::fs::read(path).map_err(|error| misuse(error.to_string()))?);
+    let text = decode(&read_bytes(path).map_err(|error| misuse(error.to_string()))?);
     let AnyFormat { format } = serde_json::from_str(&text).map_err(|error| {
         if !error.is_data() && text.trim_start().starts_with('{') {
             return damaged(error);
@@ -36,6 +41,17 @@ pub(crate) fn read(path: &Path) -> Result<Comparison, Failure> {
         .into());
     }
     Ok(serde_json::from_str(&text).map_err(damaged)?)
+}
+
+fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
+    let limit = MAX_MEBIBYTES << 20;
+    let mut bytes = Vec::new();
+    if File::open(path)?.take(limit + 1).read_to_end(&mut bytes)? as u64 > limit {
+        return Err(io::Error::other(format!(
+            "it is larger than {MAX_MEBIBYTES} MiB; name the JSON file of a comparison"
+        )));
+    }
+    Ok(bytes)
 }
 
 /// Editors and shells on Windows begin a file with a byte order mark, and some write UTF-16.
@@ -70,6 +86,14 @@ mod tests {
             let error = read(&path).unwrap_err().to_string();
             assert!(error.contains(reason) && error.contains("run.json"), "{error}");
         }
+    }
+
+    #[test]
+    fn a_file_that_is_too_large_is_refused() {
+        let sparse = tempfile::NamedTempFile::new().unwrap();
+        sparse.as_file().set_len(65 << 20).unwrap();
+        let error = read(sparse.path()).unwrap_err().to_string();
+        assert!(error.contains("larger than 64 MiB"), "{error}");
     }
 
     #[test]
