@@ -6,13 +6,12 @@
 //! If a task blocks the runtime itself, leases are renewed while another worker is free. With
 //! `Options::with_keeper_thread` they are renewed even if none is.
 //!
-//! A program without async needs no runtime of its own: `lock_core::blocking` renews its leases on a background thread.
+//! A program without async needs no runtime of its own: `connect_blocking` renews its leases on a background thread.
 
 use std::thread::{self, sleep};
 use std::time::Duration;
 
-use lock_core::{ErrorKind, Lease, LockGuard, Locks, Options, Result, blocking};
-use lock_memory::Memory;
+use lock_any::{Connector, ErrorKind, Lease, LockGuard, Options, Result};
 
 const LEASE: Lease = Lease::renewed(Duration::from_secs(3));
 
@@ -31,7 +30,7 @@ fn export(guard: &LockGuard) -> Result<()> {
 
 #[tokio::main(flavor = "current_thread")]
 async fn spawn_the_work() -> Result<()> {
-    let lock = Locks::new(Memory::new()).lock("report")?.with_lease(LEASE);
+    let lock = lock_any::connect("memory:").await?.lock("report/1")?.with_lease(LEASE);
     lock.run(async |guard| guard.spawn_blocking(export).await?).await??;
     println!("the work had its own thread: the lock was held until its end");
     Ok(())
@@ -39,7 +38,7 @@ async fn spawn_the_work() -> Result<()> {
 
 #[tokio::main(flavor = "current_thread")]
 async fn block_the_only_worker() -> Result<()> {
-    let lock = Locks::new(Memory::new()).lock("report")?.with_lease(LEASE);
+    let lock = lock_any::connect("memory:").await?.lock("report/2")?.with_lease(LEASE);
     let error = lock.run(async |guard| export(guard)).await.expect_err("nothing renews the lease");
     assert_eq!(error.kind(), ErrorKind::Lost);
     println!("the work blocked the only worker: the lock was lost");
@@ -48,15 +47,15 @@ async fn block_the_only_worker() -> Result<()> {
 
 #[tokio::main(flavor = "current_thread")]
 async fn block_beside_the_keeper_thread() -> Result<()> {
-    let locks = Locks::with_options(Memory::new(), Options::new().with_keeper_thread());
-    locks.lock("report")?.with_lease(LEASE).run(async |guard| export(guard)).await??;
+    let locks = Connector::new("memory:").with_options(Options::new().with_keeper_thread()).connect().await?;
+    locks.lock("report/3")?.with_lease(LEASE).run(async |guard| export(guard)).await??;
     println!("the work blocked the only worker, but the keeper had its own thread: the lock was held");
     Ok(())
 }
 
 fn without_async() -> Result<()> {
-    let locks = blocking::Locks::connect(async { Ok(Memory::new()) })?;
-    locks.lock("report")?.with_lease(LEASE).run(|guard| {
+    let locks = Connector::new("memory:").connect_blocking()?;
+    locks.lock("report/4")?.with_lease(LEASE).run(|guard| {
         sleep(BLOCKED);
         guard.check()?;
         println!("blocking locks have their own thread: the lock is still held");

@@ -4,12 +4,11 @@
 
 use std::time::Duration;
 
-use lock_core::{Locks, Result};
-use lock_memory::Memory;
+use lock_any::Result;
 
 #[tokio::main]
 async fn main() -> Result<()> {
-    let locks = Locks::new(Memory::new());
+    let locks = lock_any::connect("memory:").await?;
     let lock = locks.lock("orders/42")?;
     let held = lock.acquire().await?;
 

@@ -1,13 +1,11 @@
 //! What changes in my code if I use another store?
 //!
-//! Only the constructor. `ship` below does not know its store, and runs with etcd and with ZooKeeper. In both, a
+//! Only the URL. `ship` below does not know its store, and runs with etcd and with ZooKeeper. In both, a
 //! majority of the servers agrees on each grant, so the lock survives the failure of a server. The fencing token comes
 //! from the same decision: etcd's create revision, or ZooKeeper's transaction id.
 
-use lock_core::{Locks, Result};
-use lock_etcd::Etcd;
+use lock_any::{Locks, Result};
 use lock_testkit::{EtcdCluster, ZooKeeperEnsemble};
-use lock_zookeeper::ZooKeeper;
 
 /// Returns the fencing token of the holder.
 async fn ship(locks: &Locks) -> Result<u64> {
@@ -20,14 +18,12 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let etcd = EtcdCluster::start()?;
     let zookeeper = ZooKeeperEnsemble::start(1)?;
 
-    for (store, locks) in [
-        ("etcd", Locks::new(Etcd::connect(etcd.urls()).await?)),
-        ("ZooKeeper", Locks::new(ZooKeeper::connect(&zookeeper.hosts()).await?)),
-    ] {
+    for url in [format!("etcd://{}", etcd.member(0).addr()), format!("zookeeper://{}", zookeeper.hosts())] {
+        let locks = lock_any::connect(&url).await?;
         let first = ship(&locks).await?;
         let second = ship(&locks).await?;
         assert!(first < second);
-        println!("{store}: the first holder had the token {first}, and the next one {second}");
+        println!("{url}: the first holder had the token {first}, and the next one {second}");
         locks.shutdown().await?;
     }
     Ok(())

@@ -8,9 +8,8 @@
 use std::error::Error;
 use std::time::{Duration, Instant};
 
-use lock_core::backend::Inspection;
-use lock_core::{Lease, Locks, Options};
-use lock_redis::Token;
+use lock_any::lock_core::backend::Inspection;
+use lock_any::{Connector, Lease, Locks, Options};
 use lock_testkit::{Process, RedisServer};
 use tokio::time::sleep;
 
@@ -26,7 +25,7 @@ async fn main() -> Result<(), Failure> {
     }
 
     let server = RedisServer::start()?;
-    let store = Locks::new(Token::connect(&server.url()).await?);
+    let store = lock_any::connect(&server.url()).await?;
     let first = start("the first process", &server.url())?;
     until(&store, |lock| lock.held).await?;
     let second = start("the second process", &server.url())?;
@@ -54,7 +53,7 @@ fn start(name: &str, url: &str) -> Result<Process, Failure> {
 /// What each process does: it works under the lock, and never ends by itself.
 async fn work(name: &str, url: &str) -> Result<(), Failure> {
     let options = Options::new().with_lease(Lease::renewed(TTL)).with_label(name);
-    let locks = Locks::with_options(Token::connect(url).await?, options);
+    let locks = Connector::new(url).with_options(options).connect().await?;
     let guard = locks.lock("orders/42")?.acquire().await?;
     println!("{name} has the lock, with a lease of {TTL:?} that it renews");
     Err(format!("{name} has lost the lock: {}", guard.lost().await).into())

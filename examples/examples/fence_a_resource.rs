@@ -8,14 +8,12 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
-use lock_core::{ErrorKind, Fence, FencingToken, Lease, Locks, Result};
-use lock_memory::Memory;
+use lock_any::{ErrorKind, Fence, FencingToken, Lease, Result};
 
 #[tokio::main]
 async fn main() -> Result<()> {
-    let memory = Memory::new();
-    let ours = Locks::new(memory.clone());
-    let theirs = Locks::new(memory);
+    let ours = lock_any::connect("memory:").await?;
+    let theirs = lock_any::connect("memory:").await?;
     let file = File::default();
 
     let late = ours.lock("file")?.with_lease(Lease::fixed(Duration::from_millis(50))).acquire().await?;

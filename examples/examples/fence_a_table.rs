@@ -11,8 +11,7 @@
 use std::error::Error;
 use std::time::Duration;
 
-use lock_core::{Lease, LockGuard, Locks};
-use lock_memory::Memory;
+use lock_any::{Lease, LockGuard};
 use lock_testkit::PostgresServer;
 use rusqlite::Connection;
 use sqlx::{Executor, PgPool};
@@ -39,7 +38,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         sqlite.execute(statement, [])?;
     }
 
-    let locks = Locks::new(Memory::new());
+    let locks = lock_any::connect("memory:").await?;
     let lock = locks.lock("orders/42")?;
     let first = lock.clone().with_lease(Lease::fixed(Duration::from_millis(50))).acquire().await?;
     // The first holder is paused. Its lease ends, and another client gets the lock and stores its token.

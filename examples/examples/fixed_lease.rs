@@ -5,13 +5,12 @@
 
 use std::time::Duration;
 
-use lock_core::{ErrorKind, Lease, Locks, LossReason, Result};
-use lock_memory::Memory;
+use lock_any::{ErrorKind, Lease, LossReason, Result};
 
 // The clock is paused, so the waits of this example pass at once. Do not pause it with a real store.
 #[tokio::main(flavor = "current_thread", start_paused = true)]
 async fn main() -> Result<()> {
-    let locks = Locks::new(Memory::new());
+    let locks = lock_any::connect("memory:").await?;
     let lock = locks.lock("turn")?.with_lease(Lease::fixed(Duration::from_secs(10)));
 
     let guard = lock.acquire().await?;

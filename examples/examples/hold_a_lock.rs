@@ -7,12 +7,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use lock_core::{Locks, Result};
-use lock_memory::Memory;
+use lock_any::{Locks, Result};
 
 #[tokio::main]
 async fn main() -> Result<()> {
-    let locks = Locks::new(Memory::new());
+    let locks = lock_any::connect("memory:").await?;
     let stock = Arc::new(AtomicU32::new(0));
 
     let workers: Vec<_> = (0..8)

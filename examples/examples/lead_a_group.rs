@@ -7,8 +7,7 @@
 
 use std::time::Duration;
 
-use lock_core::{FencingToken, Lease, LockGuard, Locks, Options, Result};
-use lock_redis::Token;
+use lock_any::{Connector, FencingToken, Lease, LockGuard, Locks, Options, Result};
 use lock_testkit::RedisServer;
 use tokio::sync::{oneshot, watch};
 use tokio::time::sleep;
@@ -44,7 +43,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut members = Vec::new();
     for name in ["first process", "second process"] {
         let options = Options::new().with_lease(Lease::renewed(Duration::from_millis(500)));
-        let locks = Locks::with_options(Token::connect(&redis.url()).await?, options);
+        let locks = Connector::new(redis.url()).with_options(options).connect().await?;
         let member = Member { name, locks, leader: sender.clone() };
         println!("{name}: starts, and stands by");
         let (stop, sigterm) = oneshot::channel();

@@ -5,22 +5,19 @@
 
 use std::time::Duration;
 
-use lock_core::{Locks, LossReason, Options, Result};
-use lock_memory::Memory;
+use lock_any::{Connector, LossReason, Options, Result};
 
 #[tokio::main]
 async fn main() -> Result<()> {
-    let memory = Memory::new();
-    let limited = Locks::with_options(
-        std::sync::Arc::new(memory.clone()),
-        Options::new().with_max_hold(Duration::from_millis(200)),
-    );
+    let options = Options::new().with_max_hold(Duration::from_millis(200));
+    let limited = Connector::new("memory:").with_options(options).connect().await?;
+    let other = lock_any::connect("memory:").await?;
 
     let hanging = limited.lock("orders/42")?.acquire().await?;
     assert_eq!(hanging.lost().await, LossReason::MaxHold);
 
     // The guard still exists, but the lock is free.
-    let next = Locks::new(memory).lock("orders/42")?.acquire_within(Duration::from_secs(10)).await?;
+    let next = other.lock("orders/42")?.acquire_within(Duration::from_secs(10)).await?;
     assert!(next.is_held() && !hanging.is_held());
     println!("the work hangs, but its lock was released after 200 ms, and another client has it");
     Ok(())

@@ -7,8 +7,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use lock_core::Locks;
-use lock_redis::Token;
 use lock_testkit::RedisServer;
 use tokio::task::JoinSet;
 
@@ -18,7 +16,7 @@ const PERMITS: usize = 3;
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let server = RedisServer::start()?;
     let url = server.url();
-    let machines = [Locks::new(Token::connect(&url).await?), Locks::new(Token::connect(&url).await?)];
+    let machines = [lock_any::connect(&url).await?, lock_any::connect(&url).await?];
     let service = Arc::new(MailService::default());
 
     let mut workers = JoinSet::new();

@@ -11,8 +11,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::routing::get;
-use lock_core::{Lease, Locks, LossReason, Options};
-use lock_redis::Token;
+use lock_any::{Connector, Lease, Locks, LossReason, Options};
 use lock_testkit::RedisServer;
 use metrics_exporter_prometheus::{BuildError, PrometheusBuilder, PrometheusHandle};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -44,7 +43,7 @@ pub async fn serve(metrics: PrometheusHandle) -> io::Result<SocketAddr> {
 }
 
 /// Holds a lock until it is renewed, and another one until an operator frees it by force.
-pub async fn use_locks(locks: &Locks) -> lock_core::Result<()> {
+pub async fn use_locks(locks: &Locks) -> lock_any::Result<()> {
     let guard = locks.lock("orders/42")?.acquire().await?;
     let first_deadline = guard.deadline();
     while guard.deadline() == first_deadline {
@@ -70,7 +69,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let address = serve(record_metrics()?).await?;
 
     let server = RedisServer::start()?;
-    let locks = Locks::with_options(Token::connect(&server.url()).await?, options());
+    let locks = Connector::new(server.url()).with_options(options()).connect().await?;
     use_locks(&locks).await?;
     locks.shutdown().await?;
 

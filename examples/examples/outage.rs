@@ -6,14 +6,13 @@
 
 use std::time::Duration;
 
-use lock_core::{ErrorKind, Lease, Locks};
-use lock_redis::Token;
+use lock_any::{ErrorKind, Lease};
 use lock_testkit::RedisServer;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let server = RedisServer::start()?;
-    let locks = Locks::new(Token::connect(&server.url()).await?);
+    let locks = lock_any::connect(&server.url()).await?;
     let lease = Lease::renewed(Duration::from_secs(30));
     let guard = locks.lock("orders/42")?.with_lease(lease).acquire().await?;
 

@@ -4,12 +4,11 @@
 //! `Owner` and pass it to both functions: an owner may acquire a lock again that it already holds. Each guard is one
 //! hold, and the lock is free after the last one.
 
-use lock_core::{Locks, Owner, Result};
-use lock_memory::Memory;
+use lock_any::{Locks, Owner, Result};
 
 #[tokio::main]
 async fn main() -> Result<()> {
-    let locks = Locks::new(Memory::new());
+    let locks = lock_any::connect("memory:").await?;
     let me = Owner::random();
 
     move_subtree(&locks, &me).await?;

@@ -1,10 +1,9 @@
 //! How do I lock across processes, with Redis?
 //!
-//! Use the backend `lock_redis::Token`; the rest of your code stays the same. This example starts a private server.
+//! Connect to a URL such as `redis://HOST`; the rest of your code stays the same. This example starts a private server.
 //! Your program reads the server's URL from its configuration.
 
-use lock_core::{FencingToken, LockGuard, Locks};
-use lock_redis::Token;
+use lock_any::{FencingToken, LockGuard};
 use lock_testkit::RedisServer;
 
 #[tokio::main]
@@ -12,8 +11,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let server = RedisServer::start()?;
 
     // Two connections stand for two processes.
-    let ours = Locks::new(Token::connect(&server.url()).await?).lock("orders/42")?;
-    let theirs = Locks::new(Token::connect(&server.url()).await?).lock("orders/42")?;
+    let ours = lock_any::connect(&server.url()).await?.lock("orders/42")?;
+    let theirs = lock_any::connect(&server.url()).await?.lock("orders/42")?;
 
     let (first, meanwhile) = ours.run(async |guard| (token(guard), theirs.try_run(async |_| ()).await)).await?;
     assert!(meanwhile?.is_none());

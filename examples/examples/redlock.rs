@@ -1,20 +1,20 @@
 //! What if a Redis server fails while I hold a lock?
 //!
-//! With one server, the lock is gone. `Redlock` keeps it on several independent servers, and a majority decides. Of
+//! With one server, the lock is gone. Redlock keeps it on several independent servers, and a majority decides. Of
 //! five servers, two may fail. If three fail, nobody can acquire a lock, and a holder keeps its lock until its
 //! deadline.
 
 use std::time::Duration;
 
-use lock_core::{ErrorKind, Lease, Locks, LossReason};
-use lock_redlock::Redlock;
+use lock_any::{ErrorKind, Lease, LossReason};
 use lock_testkit::RedisNodes;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let nodes = RedisNodes::start(5)?;
-    let ours = Locks::new(Redlock::connect(nodes.urls()).await?);
-    let theirs = Locks::new(Redlock::connect(nodes.urls()).await?);
+    let url = format!("redlock:{}", nodes.urls().join(","));
+    let ours = lock_any::connect(&url).await?;
+    let theirs = lock_any::connect(&url).await?;
     let lock = ours.lock("orders/42")?.with_lease(Lease::renewed(Duration::from_secs(5)));
     let guard = lock.acquire().await?;
     println!("five servers: we hold the lock");

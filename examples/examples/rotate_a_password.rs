@@ -1,12 +1,11 @@
 //! How do I change the store's password without losing my locks?
 //!
-//! Give the options `Secrets`, and replace the login in them. The new login may arrive a little late: a login that has
-//! worked and is then refused counts as an outage. The options of Redis, etcd and ZooKeeper take the same `Secrets`.
+//! Connect with `Secrets`, and replace the login in them. The new login may arrive a little late: a login that has
+//! worked and is then refused counts as an outage. The same works for Redis, etcd, ZooKeeper and MySQL.
 
 use std::time::Duration;
 
-use lock_core::{Locks, Login, Secrets};
-use lock_postgres::{Lease, LeaseOptions};
+use lock_any::{Connector, Login, Secrets};
 use lock_testkit::PostgresServer;
 
 #[tokio::main]
@@ -15,10 +14,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     server.query("CREATE ROLE app LOGIN PASSWORD 'first'; GRANT CREATE ON SCHEMA public TO app")?;
 
     let secrets = Secrets::new(Login::new().with_user("app").with_password("first"));
-    let options = LeaseOptions::new().with_secrets(secrets.clone());
-    let lease = Lease::connect_with(&format!("postgres://{}/hasp", server.addr()), options).await?;
-    lease.migrate().await?;
-    let locks = Locks::new(lease);
+    let url = format!("postgres://{}/hasp", server.addr());
+    let locks = Connector::new(url).with_secrets(secrets.clone()).connect().await?;
     let guard = locks.lock("orders/42")?.acquire().await?;
 
     server.query("ALTER ROLE app PASSWORD 'second'")?;

@@ -10,8 +10,7 @@ use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use lock_core::{Locks, Result, Run};
-use lock_memory::Memory;
+use lock_any::{Locks, Result, Run};
 use tokio::time::sleep;
 
 /// Far longer than the difference between the machines' clocks.
@@ -57,14 +56,14 @@ async fn write_report(machine: &str, work: &Work) -> Result<(), &'static str> {
 // The clock is paused, so the seconds of this example pass at once.
 #[tokio::main(flavor = "current_thread", start_paused = true)]
 async fn main() -> Result<()> {
-    let store = Memory::new();
     for date in ["2026-12-01", "2026-12-02"] {
         println!("{date}");
         let work = Work::default();
         // Each machine has its own `Locks` on the common store. Its clock is late by `delay`.
         let machine = async |name, delay| {
             sleep(Duration::from_millis(delay)).await;
-            nightly_jobs(name, &Locks::new(store.clone()), date, &work).await
+            let locks = lock_any::connect("memory:").await?;
+            nightly_jobs(name, &locks, date, &work).await
         };
         tokio::try_join!(
             machine("machine 1", 0),

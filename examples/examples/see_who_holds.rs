@@ -6,15 +6,14 @@
 
 use std::time::Duration;
 
-use lock_core::{Lease, Locks, LossReason, Options, Release, Result};
-use lock_memory::Memory;
+use lock_any::{Connector, Lease, LossReason, Options, Release, Result};
 
 // The clock is paused, so the waits of this example pass at once. Do not pause it with a real store.
 #[tokio::main(flavor = "current_thread", start_paused = true)]
 async fn main() -> Result<()> {
     let options =
         Options::new().with_label("billing-7 (pid 4711)").with_lease(Lease::renewed(Duration::from_millis(600)));
-    let locks = Locks::with_options(Memory::new(), options);
+    let locks = Connector::new("memory:").with_options(options).connect().await?;
     let guard = locks.lock("invoices/2026")?.acquire().await?;
 
     for key in locks.list("invoices/").await? {

@@ -1,20 +1,20 @@
 //! How do many readers hold a lock together, while a writer holds it alone?
 //!
 //! `shared()` turns a lock into a read lock. A writer uses the same key without `shared()`. Readers that come after a
-//! waiting writer wait behind it, so the writer gets its turn. On Redis this needs `Fair`, whose waiters queue.
+//! waiting writer wait behind it, so the writer gets its turn. On Redis this needs the strategy `fair`, whose waiters queue.
 
 use std::time::Duration;
 
-use lock_core::{Fence, Locks};
-use lock_redis::Fair;
+use lock_any::Fence;
 use lock_testkit::RedisServer;
 use lock_testkit::support::eventually;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let server = RedisServer::start()?;
-    let shop = Locks::new(Fair::connect(&server.url()).await?);
-    let admin = Locks::new(Fair::connect(&server.url()).await?);
+    let url = format!("{}?strategy=fair", server.url());
+    let shop = lock_any::connect(&url).await?;
+    let admin = lock_any::connect(&url).await?;
     let read = shop.lock("prices")?.shared();
     let write = admin.lock("prices")?;
     let fence = Fence::new();

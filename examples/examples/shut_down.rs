@@ -2,17 +2,14 @@
 //!
 //! Dropping a guard does not release the lock itself: it asks the keeper, a task of the runtime, to do so. If the
 //! runtime ends first, the lock stays held until its lease ends. `Locks::shutdown` waits until all locks are released.
-//! Call it last.
+//! Call it last. `web_service.rs` also does so after SIGTERM.
 
-use lock_core::{Locks, Result};
-use lock_memory::Memory;
+use lock_any::Result;
 
 fn main() -> Result<()> {
-    let store = Memory::new();
-
     let runtime = tokio::runtime::Runtime::new().expect("the runtime can be created");
     runtime.block_on(async {
-        let locks = Locks::new(store.clone());
+        let locks = lock_any::connect("memory:").await?;
         for number in 0..100 {
             let guard = locks.lock(format!("orders/{number}"))?.acquire().await?;
             drop(guard);
@@ -24,7 +21,7 @@ fn main() -> Result<()> {
     // The next program finds all locks free.
     let runtime = tokio::runtime::Runtime::new().expect("the runtime can be created");
     runtime.block_on(async {
-        let locks = Locks::new(store);
+        let locks = lock_any::connect("memory:").await?;
         assert_eq!(locks.list("").await?, []);
         assert!(locks.lock("orders/0")?.try_acquire().await?.is_some());
         println!("a hundred guards were dropped, and all their locks are free");

@@ -7,19 +7,18 @@
 use std::future::pending;
 use std::time::Duration;
 
-use lock_core::{ErrorKind, Lease, Locks, LossReason, Result};
-use lock_memory::Memory;
+use lock_any::{ErrorKind, Lease, Locks, LossReason, Result};
 
 // The clock is paused, so the waits of this example pass at once. Do not pause it with a real store.
 #[tokio::main(flavor = "current_thread", start_paused = true)]
 async fn main() -> Result<()> {
-    let locks = Locks::new(Memory::new());
+    let locks = lock_any::connect("memory:").await?;
     let lock = locks.lock("report")?.with_lease(Lease::renewed(Duration::from_millis(300)));
 
     // `run` cancels the work.
     let outcome = lock
         .run(async |_guard| {
-            force_release(&locks).await.expect("`Memory` does not fail");
+            force_release(&locks).await.expect("the store in memory does not fail");
             pending::<()>().await;
         })
         .await;

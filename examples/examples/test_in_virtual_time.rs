@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use lock_core::{Lease, Locks, LossReason, Result};
+use lock_any::{Lease, Locks, LossReason, Result};
 use lock_memory::Memory;
 use tokio::time::Instant;
 

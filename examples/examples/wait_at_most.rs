@@ -9,15 +9,13 @@
 
 use std::time::Duration;
 
-use lock_core::{ErrorKind, Locks, Result};
-use lock_memory::Memory;
+use lock_any::{ErrorKind, Result};
 
 #[tokio::main]
 async fn main() -> Result<()> {
-    let memory = Memory::new();
     // Two `Locks` on one store stand for two processes.
-    let ours = Locks::new(memory.clone());
-    let theirs = Locks::new(memory);
+    let ours = lock_any::connect("memory:").await?;
+    let theirs = lock_any::connect("memory:").await?;
     let held = theirs.lock("orders/42")?.acquire().await?;
 
     let lock = ours.lock("orders/42")?;

@@ -19,8 +19,7 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
-use lock_core::{ErrorKind, Lazy, Locks};
-use lock_redis::Token;
+use lock_any::{Connector, ErrorKind, Locks};
 use lock_testkit::RedisServer;
 use rusqlite::Connection;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -70,15 +69,15 @@ impl Orders {
 }
 
 enum AppError {
-    Lock(lock_core::Error),
+    Lock(lock_any::Error),
     Database(rusqlite::Error),
     /// A later holder of the lock has read the order.
     Overtaken,
     Panic(JoinError),
 }
 
-impl From<lock_core::Error> for AppError {
-    fn from(error: lock_core::Error) -> Self {
+impl From<lock_any::Error> for AppError {
+    fn from(error: lock_any::Error) -> Self {
         Self::Lock(error)
     }
 }
@@ -155,11 +154,7 @@ async fn main() -> Result<(), Failure> {
     let redis = RedisServer::start()?;
     redis.stop()?;
 
-    let url = redis.url();
-    let locks = Locks::new(Lazy::new(move || {
-        let url = url.clone();
-        async move { Token::connect(&url).await }
-    }));
+    let locks = Connector::new(redis.url()).connect_lazy()?;
     let db = Connection::open_in_memory()?;
     db.execute_batch("CREATE TABLE orders (id, state, fence); INSERT INTO orders VALUES (1, 'new', 0), (2, 'new', 0)")?;
     db.execute("INSERT INTO orders VALUES (3, 'new', ?1), (5, 'new', 0)", [i64::MAX])?;

@@ -33,8 +33,8 @@ pub use connector::Connector;
 #[cfg(feature = "blocking")]
 pub use lock_core::blocking;
 pub use lock_core::{
-    self, Error, ErrorKind, FencingToken, Lazy, Lease, Lock, LockGuard, Locks, Login, LossReason, Options, Remedy,
-    Result, Secrets, Watch,
+    self, Error, ErrorKind, Fence, FencingToken, Lazy, Lease, Lock, LockGuard, LockSetGuard, Locks, Login, LossReason,
+    Options, Owner, Release, Remedy, Result, Run, Secrets, Watch,
 };
 
 /// Connects to the store that `url` names, with the default options. In a database it creates missing tables.
