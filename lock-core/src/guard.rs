@@ -181,8 +181,9 @@ impl LockGuard {
     ///
     /// # Cancel safety
     ///
-    /// If the future is dropped, `body` is dropped at its current `await` and the lock is released. Nothing else is
-    /// lost.
+    /// If the future is dropped, `body` is dropped at its current `await` and the lock is released. **A request that
+    /// `body` has already sent goes on**, so a database may still execute it while the next holder works. Let the
+    /// resource check the [fencing token](FencingToken), or take a lock of its own.
     pub async fn run<F, T>(self, body: F) -> Result<T>
     where
         F: AsyncFnOnce(&Self) -> T, // write `async |guard| { ... }`; the compiler points here for other closures
@@ -279,6 +280,8 @@ impl LockGuard {
     /// Releases the lock and returns the store's answer. The request is sent even after the deadline, because only the
     /// store knows whether the lock was still held. It first waits for the work of
     /// [`spawn_blocking`](LockGuard::spawn_blocking).
+    ///
+    /// Commit a transaction before this call. Otherwise the next holder may read the data before it has changed.
     ///
     /// If the store does not answer, the release is repeated for
     /// [`Options::unavailable_after`](crate::Options::unavailable_after), but not beyond the end of the lease, and at

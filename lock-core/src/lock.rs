@@ -250,8 +250,9 @@ impl Lock {
     ///
     /// # Cancel safety
     ///
-    /// If the future is dropped, `body` is dropped at its current `await` and the lock is released. Nothing else is
-    /// lost.
+    /// If the future is dropped, `body` is dropped at its current `await` and the lock is released. **A request that
+    /// `body` has already sent goes on**, so a database may still execute it while the next holder works. Let the
+    /// resource check the [fencing token](crate::FencingToken), or take a lock of its own.
     ///
     /// # Examples
     ///
@@ -373,6 +374,7 @@ impl Lock {
     /// # Cancel safety
     ///
     /// If the future is dropped, `body` is dropped at its current `await`, and then the lock is released.
+    /// A request that `body` has already sent [goes on](LockGuard::run).
     ///
     /// # Examples
     ///

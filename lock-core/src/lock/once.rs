@@ -129,7 +129,8 @@ impl Once {
     /// # Cancel safety
     ///
     /// If the future is dropped, `body` is dropped at its current `await` and the lock is released. The run can be
-    /// recorded only if `body` has succeeded.
+    /// recorded only if `body` has succeeded. A request that `body` has already sent
+    /// [goes on](LockGuard::run).
     pub async fn at_least_once<F, T, E>(&self, body: F) -> Result<Run<T, E>>
     where
         F: AsyncFnOnce(&LockGuard) -> Result<T, E>, // write `async |guard| { ... }`

@@ -126,6 +126,7 @@ impl LockSet {
     /// # Cancel safety
     ///
     /// If the future is dropped, `body` is dropped at its current `await`, and then the locks are released.
+    /// A request that `body` has already sent [goes on](LockGuard::run).
     pub async fn run<F, T>(&self, body: F) -> Result<T>
     where
         F: AsyncFnOnce(&LockSetGuard) -> T, // write `async |held| { ... }`; the compiler points here for other closures
@@ -348,6 +349,7 @@ impl LockSetGuard {
     /// # Cancel safety
     ///
     /// If the future is dropped, `body` is dropped at its current `await`, and then the locks are released.
+    /// A request that `body` has already sent [goes on](LockGuard::run).
     pub async fn run<F, T>(self, body: F) -> Result<T>
     where
         F: AsyncFnOnce(&Self) -> T, // write `async |held| { ... }`; the compiler points here for other closures
