@@ -36,6 +36,9 @@ const BUSY: u64 = 1;
 /// Exclusive locks in a table of MySQL or MariaDB. Clones share their connections.
 ///
 /// The constructors refuse a server or a table on which two clients could hold a lock.
+///
+/// A client uses up to five connections. While the server's commits hang, it replaces about a dozen each minute, and
+/// more while leases are about to end. The server keeps the old ones until it recovers.
 #[derive(Clone, Debug)]
 pub struct MySql {
     table: Arc<Table>,
