@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use lock_core::Moment;
-use lock_core::backend::timeout;
+use lock_core::backend::{Elapsed, timeout};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -41,8 +41,17 @@ struct Attempt {
 #[derive(Clone)]
 struct Progress {
     since: Moment,
-    /// Closed without a value if the attempt has succeeded or was ended.
-    failure: watch::Receiver<Option<Failure>>,
+    /// `None` until the task reports. The task owns the sender.
+    report: watch::Receiver<Option<Outcome>>,
+}
+
+#[derive(Clone)]
+enum Outcome {
+    /// The connection is stored where requests find it.
+    Connected,
+    Failed(Failure),
+    /// The task is gone without a report: another attempt has succeeded, its runtime has ended, or it has panicked.
+    Aborted,
 }
 
 impl Attempts {
@@ -64,7 +73,7 @@ impl Attempts {
     ) -> Result<T, Failure> {
         let head_start = limit.max(self.request_timeout) / 2;
         loop {
-            let (Progress { since, mut failure }, is_own) = {
+            let (mut progress, is_own) = {
                 // An attempt that succeeds stores its connection before it takes this lock.
                 let mut running = self.running();
                 if let Some(opened) = opened() {
@@ -72,11 +81,12 @@ impl Attempts {
                 }
                 self.newest(&mut running, head_start, connect)
             };
-            let wait = if is_own { limit } else { since.saturating_add(head_start).remaining() };
-            if let Ok(Ok(failure)) = timeout(wait, failure.wait_for(Option::is_some)).await {
-                return Err(failure.clone().expect("it was waited for"));
+            let wait = if is_own { limit } else { progress.since.saturating_add(head_start).remaining() };
+            match timeout(wait, progress.outcome()).await {
+                Ok(Outcome::Failed(failure)) => return Err(failure),
+                // The next round finds the connection, or else an attempt to wait for.
+                Ok(Outcome::Connected | Outcome::Aborted) | Err(Elapsed { .. }) => {}
             }
-            // The attempt has succeeded, has ended without a report, or is taking too long. So look again.
         }
     }
 
@@ -102,22 +112,25 @@ impl Attempts {
         let is_free = |halvings: &u32| running.iter().all(|attempt| attempt.halvings != *halvings);
         let halvings = (0..u32::MAX).find(is_free).expect("few attempts run at once");
         let limit = (self.connect_timeout / 2_u32.saturating_pow(halvings)).max(self.request_timeout);
-        let (failed, failure) = watch::channel(None);
+        let (reporter, report) = watch::channel(None);
         let connecting = connect(limit);
         let all = Arc::downgrade(&self.running);
         let mut task = JoinSet::new();
         task.spawn(async move {
-            match timeout(limit, connecting).await {
+            let outcome = match timeout(limit, connecting).await {
                 Ok(Ok(())) => {
+                    // Aborts the tasks of all attempts. This one still reports, because it awaits nothing more.
                     if let Some(all) = all.upgrade() {
                         all.lock().unwrap_or_else(PoisonError::into_inner).clear();
                     }
+                    Outcome::Connected
                 }
-                Ok(Err(failure)) => drop(failed.send_replace(Some(failure))),
-                Err(_elapsed) => drop(failed.send_replace(Some(Cause::ConnectTimeout(limit).into()))),
-            }
+                Ok(Err(failure)) => Outcome::Failed(failure),
+                Err(_elapsed) => Outcome::Failed(Cause::ConnectTimeout(limit).into()),
+            };
+            reporter.send_replace(Some(outcome));
         });
-        let progress = Progress { since: now, failure };
+        let progress = Progress { since: now, report };
         running.push(Attempt { halvings, until: now.saturating_add(limit), progress: progress.clone(), _task: task });
         (progress, true)
     }
@@ -130,16 +143,29 @@ impl Attempts {
 impl Attempt {
     /// After its timeout, the task has `time_to_report` for its failure.
     fn is_running(&self, now: Moment, time_to_report: Duration) -> bool {
-        let failure = &self.progress.failure;
-        // The task owns the sender, and the channel reports an error once that is gone.
-        let task_is_alive = failure.has_changed().is_ok();
-        now < self.until.saturating_add(time_to_report) && task_is_alive && failure.borrow().is_none()
+        now < self.until.saturating_add(time_to_report) && !self.progress.has_outcome()
+    }
+}
+
+impl Progress {
+    /// Waits until the attempt has ended.
+    async fn outcome(&mut self) -> Outcome {
+        match self.report.wait_for(Option::is_some).await {
+            Ok(report) => report.clone().expect("it was waited for"),
+            Err(_task_is_gone) => Outcome::Aborted,
+        }
+    }
+
+    fn has_outcome(&self) -> bool {
+        // `has_changed` fails once the sender is dropped.
+        let task_is_gone = self.report.has_changed().is_err();
+        task_is_gone || self.report.borrow().is_some()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicBool, Ordering};
+    use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
     use tokio::time::sleep;
 
@@ -176,5 +202,21 @@ mod tests {
     async fn a_silent_address_delays_no_later_attempt_and_few_run_at_once() {
         let (took, most) = connect(|at| if at < SECOND * 65 { SECOND * 1_000 } else { Duration::ZERO }).await;
         assert!(took < SECOND * 66 && most <= 6, "{took:?}, {most}");
+    }
+
+    #[test]
+    fn an_attempt_whose_runtime_has_ended_is_replaced_at_once() {
+        let attempts = Attempts::new(&ConnectionOptions::new());
+        let logins = AtomicUsize::new(0);
+        let connect = |_limit| -> BoxFuture<'static, _> {
+            logins.fetch_add(1, Ordering::Relaxed);
+            Box::pin(std::future::pending())
+        };
+        let head_start = SECOND * 1_000;
+        for _ in 0..2 {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+            runtime.block_on(async { attempts.start(head_start, &connect) });
+        }
+        assert_eq!(logins.into_inner(), 2);
     }
 }
