@@ -6,6 +6,7 @@
 //! all nodes before it, as it would in a list of its own.
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 
 use futures_util::FutureExt;
@@ -39,6 +40,8 @@ struct LockInSession {
 /// The requests that several claims share. No further claim can join once either request has started.
 #[derive(Default)]
 struct Requests {
+    /// How many claims have joined, and have not yet dropped their [`Arrival`].
+    claims: AtomicUsize,
     path: Request<Result<(), Failure>>,
     /// The reply as it arrived, because each claim checks it with its own [`Call`].
     list: Request<Result<Listed, ClientError>>,
@@ -62,8 +65,8 @@ impl Arrivals {
         let is_open = |requests: &Arc<Requests>| requests.path.get().is_none() && requests.list.get().is_none();
         let requests = latest.upgrade().filter(is_open).unwrap_or_default();
         *latest = Arc::downgrade(&requests);
-        let claims = latest.strong_count();
-        Arrival { shares_list: claims > OWN_LISTS, requests }
+        let other_claims = requests.claims.fetch_add(1, Ordering::Relaxed);
+        Arrival { shares_list: other_claims >= OWN_LISTS, requests }
     }
 }
 
@@ -95,5 +98,26 @@ impl Arrival {
             async move { Ok(Queue::new(client.list_children(&parent).await?, naming).map(Arc::new)) }.boxed().shared()
         });
         call.reply(list.clone()).await?
+    }
+}
+
+impl Drop for Arrival {
+    fn drop(&mut self) {
+        self.requests.claims.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_claim_that_has_left_does_not_count() {
+        let arrivals = Arrivals::default();
+        let join = || arrivals.join(1, "/a");
+        let mut with_own_lists: Vec<_> = (0..OWN_LISTS).map(|_| join()).collect();
+        assert!(join().shares_list);
+        with_own_lists.pop();
+        assert!(!join().shares_list);
     }
 }
