@@ -103,6 +103,14 @@ struct Held {
     seen: Mutex<Observation>,
 }
 
+/// Identifies a renewal within its batch. Copies borrow the same `Grant`, and ask for the same ttl.
+#[derive(PartialEq, Eq, Hash)]
+struct RenewalId {
+    /// Not the claim id, because a claim that acquires again gets a second `Grant`, with its own [`Held`] to update.
+    grant_address: usize,
+    ttl: Duration,
+}
+
 impl Kubernetes {
     /// The guarantees with the default options.
     pub const GUARANTEES: Guarantees = Guarantees {
@@ -409,12 +417,11 @@ impl Backend for Kubernetes {
     }
 
     async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
-        // Copies of a renewal would conflict with each other.
-        let grant_and_ttl = |renew: &Renew<'_>| (ptr::from_ref(renew.grant).addr(), renew.ttl);
-        let distinct: HashMap<_, _> = batch.iter().map(|renew| (grant_and_ttl(renew), renew)).collect();
+        // Copies of a renewal would conflict with each other, so only one is sent, and all get its answer.
+        let distinct: HashMap<_, _> = batch.iter().map(|renew| (RenewalId::of(renew), renew)).collect();
         let answers = join_all(distinct.values().map(|renew| self.renew_one(renew))).await;
-        let answers: HashMap<_, _> = distinct.keys().zip(answers).collect();
-        batch.iter().map(|renew| answers[&grant_and_ttl(renew)].clone()).collect()
+        let answers_by_id: HashMap<_, _> = distinct.keys().zip(answers).collect();
+        batch.iter().map(|renew| answers_by_id[&RenewalId::of(renew)].clone()).collect()
     }
 
     async fn release(&self, grant: &Grant) -> Result<Release> {
@@ -485,6 +492,12 @@ impl Held {
 
     fn seen(&self) -> MutexGuard<'_, Observation> {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl RenewalId {
+    fn of(renew: &Renew<'_>) -> Self {
+        Self { grant_address: ptr::from_ref(renew.grant).addr(), ttl: renew.ttl }
     }
 }
 
