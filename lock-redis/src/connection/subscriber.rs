@@ -1,6 +1,7 @@
 //! Subscribes waiters, and runs the *worker*: the task that sends all requests for the subscriptions.
 
 use std::collections::HashSet;
+use std::slice;
 use std::sync::{Arc, Weak};
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -8,7 +9,9 @@ use lock_core::Moment;
 use lock_core::backend::wait::PROOF_INTERVAL;
 use tokio::time::timeout;
 
-use crate::connection::subscriptions::{Batch, MAX_DELAY, PubSubNode, PubSubReply, Subscription, Subscriptions};
+use crate::connection::subscriptions::{
+    Action, Batch, MAX_DELAY, PubSubNode, PubSubReply, Subscription, Subscriptions,
+};
 use crate::connection::transport::Transport;
 use crate::error::Failure;
 use crate::wire::pubsub_command::PubSubCommand;
@@ -18,6 +21,14 @@ use crate::wire::pubsub_command::PubSubCommand;
 pub(crate) struct Subscriber<'a> {
     pub(crate) subscriptions: &'a Arc<Subscriptions>,
     pub(super) transport: &'a Arc<Transport>,
+}
+
+/// What the worker sends.
+enum Request {
+    /// Keeps its node busy until the reply arrives.
+    Batch(Batch),
+    /// Checks the connection that carries `channel`. No channel waits for the reply, and the node stays free.
+    Ping { node: PubSubNode, channel: Arc<str> },
 }
 
 impl Subscriber<'_> {
@@ -45,6 +56,29 @@ impl Subscriber<'_> {
     }
 }
 
+impl Request {
+    fn node(&self) -> &PubSubNode {
+        match self {
+            Self::Batch(Batch { node, .. }) | Self::Ping { node, .. } => node,
+        }
+    }
+
+    fn command(&self) -> PubSubCommand {
+        match self {
+            Self::Batch(Batch { action: Action::Subscribe, .. }) => PubSubCommand::Subscribe,
+            Self::Batch(Batch { action: Action::Unsubscribe, .. }) => PubSubCommand::Unsubscribe,
+            Self::Ping { .. } => PubSubCommand::Ping,
+        }
+    }
+
+    fn channels(&self) -> &[Arc<str>] {
+        match self {
+            Self::Batch(batch) => &batch.channels,
+            Self::Ping { channel, .. } => slice::from_ref(channel),
+        }
+    }
+}
+
 /// The worker: the only task that subscribes and unsubscribes. It has one such request under way for each node.
 async fn run_worker(subscriptions: Arc<Subscriptions>, transport: Weak<Transport>) {
     let mut replies = FuturesUnordered::new();
@@ -59,35 +93,35 @@ async fn run_worker(subscriptions: Arc<Subscriptions>, transport: Weak<Transport
             for channel in subscriptions.sample_channels() {
                 // If the node is unknown, `send` looks up the channel's master instead of sending the ping.
                 let node = transport.pubsub_node(&channel);
-                let proof = Batch { number: 0, node, command: PubSubCommand::Ping, channels: vec![channel] };
-                replies.push(send(Arc::clone(&transport), proof));
+                replies.push(send(Arc::clone(&transport), Request::Ping { node, channel }));
             }
         }
         let Some(batches) = subscriptions.next_batches(&busy, |name| transport.pubsub_node(name)) else { return };
         for batch in batches {
             busy.insert(batch.node.clone());
-            replies.push(send(Arc::clone(&transport), batch));
+            replies.push(send(Arc::clone(&transport), Request::Batch(batch)));
         }
         drop(transport);
         let check_at = subscriptions.next_check(prove_at);
         tokio::select! {
-            Some((batch, answer, sent_at)) = replies.next() => {
-                if batch.command != PubSubCommand::Ping {
+            Some((request, answer, sent_at)) = replies.next() => match request {
+                Request::Batch(batch) => {
                     busy.remove(&batch.node);
+                    subscriptions.answered(&batch, answer, sent_at, limit);
                 }
-                subscriptions.answered(&batch, answer, sent_at, limit);
-            }
+                Request::Ping { .. } => subscriptions.ping_answered(answer, sent_at, limit),
+            },
             () = subscriptions.work.notified() => {}
             () = tokio::time::sleep(check_at.remaining()) => {}
         }
     }
 }
 
-async fn send(transport: Arc<Transport>, batch: Batch) -> (Batch, Result<Option<PubSubReply>, Failure>, Moment) {
+async fn send(transport: Arc<Transport>, request: Request) -> (Request, Result<Option<PubSubReply>, Failure>, Moment) {
     let sent_at = Moment::now();
-    let answer = match (&batch.node, batch.channels.first()) {
+    let answer = match (request.node(), request.channels().first()) {
         (PubSubNode::Unknown, Some(channel)) => transport.find_pubsub_node(channel).await.map(|()| None),
-        _ => transport.send_pubsub(&batch.node, batch.command, &batch.channels).await,
+        _ => transport.send_pubsub(request.node(), request.command(), request.channels()).await,
     };
-    (batch, answer, sent_at)
+    (request, answer, sent_at)
 }

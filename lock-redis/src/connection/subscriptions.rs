@@ -22,7 +22,6 @@ use crate::connection::hand_overs::HandOvers;
 use crate::connection::liveness::Liveness;
 use crate::error::Failure;
 use crate::wire::address::Address;
-use crate::wire::pubsub_command::PubSubCommand;
 
 /// How late the worker may be before another task replaces it. Its runtime may have stopped.
 pub(super) const MAX_DELAY: Duration = Duration::from_secs(1);
@@ -39,7 +38,7 @@ pub(crate) struct Subscriptions {
     pub(crate) hand_overs: Arc<HandOvers>,
 }
 
-/// The reply to a [`PubSubCommand`].
+/// The reply to a [`PubSubCommand`](crate::wire::pubsub_command::PubSubCommand).
 pub(crate) struct PubSubReply {
     /// The liveness of the connection that was used.
     pub(crate) liveness: Arc<Liveness>,
@@ -58,13 +57,20 @@ pub(crate) enum PubSubNode {
     Unknown,
 }
 
-/// A request for some channels of one node.
+/// A request that subscribes to some channels of one node, or unsubscribes from them.
 pub(super) struct Batch {
-    /// Lets a channel recognise the reply that it waits for. No channel waits for a ping, which has the number 0.
+    /// Lets a channel recognise the reply that it waits for.
     pub(super) number: u64,
     pub(super) node: PubSubNode,
-    pub(super) command: PubSubCommand,
+    pub(super) action: Action,
     pub(super) channels: Vec<Arc<str>>,
+}
+
+/// What a [`Batch`] does with its channels.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Action {
+    Subscribe,
+    Unsubscribe,
 }
 
 impl Subscriptions {
@@ -226,7 +232,7 @@ impl Subscriptions {
         check_at
     }
 
-    /// Applies the reply to a request that was sent at `sent_at`, or its failure.
+    /// Applies the reply to a batch that was sent at `sent_at`, or its failure.
     pub(super) fn answered(
         &self,
         batch: &Batch,
@@ -235,22 +241,27 @@ impl Subscriptions {
         limit: Duration,
     ) {
         if let Err(failure) = &answer {
-            tracing::debug!(error = ?failure, channels = batch.channels.len(), "{:?} failed", batch.command);
+            tracing::debug!(error = ?failure, channels = batch.channels.len(), "{:?} failed", batch.action);
         }
-        match batch.command {
-            PubSubCommand::Subscribe => self.joined(batch, &answer, sent_at, limit),
-            PubSubCommand::Unsubscribe => self.left(batch, answer.ok().flatten().as_ref()),
-            // A failed ping needs no action, because the proof from the last successful ping expires by itself.
-            PubSubCommand::Ping => {
-                let state = self.state();
-                if let Ok(Some(PubSubReply { liveness, outcomes })) = answer
-                    && outcomes.iter().all(Result::is_ok)
-                    && !state.are_pushes_lost
-                {
-                    let proven = state.channels.values().filter(|channel| channel.subscribed.is_on(&liveness));
-                    proven.for_each(|channel| channel.signal.prove(sent_at, limit));
-                }
-            }
+        match batch.action {
+            Action::Subscribe => self.joined(batch, &answer, sent_at, limit),
+            Action::Unsubscribe => self.left(batch, answer.ok().flatten().as_ref()),
+        }
+    }
+
+    /// Applies the reply to a ping that was sent at `sent_at`. A failure is only logged, because the proof from the
+    /// last successful ping expires by itself.
+    pub(super) fn ping_answered(&self, answer: Result<Option<PubSubReply>, Failure>, sent_at: Moment, limit: Duration) {
+        if let Err(failure) = &answer {
+            tracing::debug!(error = ?failure, channels = 1, "Ping failed");
+        }
+        let state = self.state();
+        if let Ok(Some(PubSubReply { liveness, outcomes })) = answer
+            && outcomes.iter().all(Result::is_ok)
+            && !state.are_pushes_lost
+        {
+            let proven = state.channels.values().filter(|channel| channel.subscribed.is_on(&liveness));
+            proven.for_each(|channel| channel.signal.prove(sent_at, limit));
         }
     }
 

@@ -14,8 +14,8 @@ fn requests(subscriptions: &Subscriptions) -> Vec<Batch> {
     batches
 }
 
-fn names(batches: &[Batch]) -> Vec<(PubSubCommand, Vec<&str>)> {
-    batches.iter().map(|batch| (batch.command, batch.channels.iter().map(AsRef::as_ref).collect())).collect()
+fn names(batches: &[Batch]) -> Vec<(Action, Vec<&str>)> {
+    batches.iter().map(|batch| (batch.action, batch.channels.iter().map(AsRef::as_ref).collect())).collect()
 }
 
 /// Confirms the only request that the worker would send now.
@@ -39,9 +39,8 @@ fn unsubscribed(kind: PushKind, channel: &str) -> PushInfo {
 
 /// Answers a PING on the connection.
 fn prove(subscriptions: &Subscriptions, liveness: &Arc<Liveness>) {
-    let proof = Batch { number: 0, node: PubSubNode::Single, command: PubSubCommand::Ping, channels: Vec::new() };
     let answer = Ok(Some(PubSubReply { liveness: Arc::clone(liveness), outcomes: vec![Ok(())] }));
-    subscriptions.answered(&proof, answer, Moment::now(), LIMIT);
+    subscriptions.ping_answered(answer, Moment::now(), LIMIT);
 }
 
 #[test]
@@ -57,7 +56,7 @@ fn a_subscription_proves_the_connection_until_it_ends() {
         prove(&subscriptions, &liveness);
         assert!(!subscription.signal.is_proven(), "the connection is alive, but it has no subscription");
     }
-    assert_eq!(names(&requests(&subscriptions)), [(PubSubCommand::Subscribe, vec!["a"])]);
+    assert_eq!(names(&requests(&subscriptions)), [(Action::Subscribe, vec!["a"])]);
 }
 
 /// The runtime of a worker may end while a request is under way.
@@ -67,10 +66,10 @@ fn a_new_worker_repeats_the_requests_that_the_last_one_had_under_way() {
     let (_subscribed, _confirmed) = subscriptions.register("a");
     confirm(&subscriptions, &Arc::default());
     let (_requested, _confirmed) = subscriptions.register("b");
-    assert_eq!(names(&requests(&subscriptions)), [(PubSubCommand::Subscribe, vec!["b"])]);
+    assert_eq!(names(&requests(&subscriptions)), [(Action::Subscribe, vec!["b"])]);
     assert!(requests(&subscriptions).is_empty());
     subscriptions.state().reset_unconfirmed();
-    assert_eq!(names(&requests(&subscriptions)), [(PubSubCommand::Subscribe, vec!["b"])]);
+    assert_eq!(names(&requests(&subscriptions)), [(Action::Subscribe, vec!["b"])]);
 }
 
 #[test]
@@ -81,7 +80,7 @@ fn a_subscription_that_ends_before_its_confirmation_is_processed_is_repeated() {
     subscriptions.pushed(unsubscribed(PushKind::SUnsubscribe, "a"));
     subscriptions.answered(&batch, confirmed(&batch, &liveness), Moment::now(), LIMIT);
     assert!(!subscription.signal.is_proven());
-    assert_eq!(names(&requests(&subscriptions)), [(PubSubCommand::Subscribe, vec!["a"])]);
+    assert_eq!(names(&requests(&subscriptions)), [(Action::Subscribe, vec!["a"])]);
 }
 
 #[test]
@@ -98,7 +97,7 @@ fn a_lost_connection_ends_only_its_own_subscriptions() {
     // Neither an earlier reply on the lost connection nor a late confirmation proves anything.
     prove(&subscriptions, &lost);
     let batch = requests(&subscriptions).pop().unwrap();
-    assert_eq!(names(std::slice::from_ref(&batch)), [(PubSubCommand::Subscribe, vec!["a"])]);
+    assert_eq!(names(std::slice::from_ref(&batch)), [(Action::Subscribe, vec!["a"])]);
     subscriptions.answered(&batch, confirmed(&batch, &lost), Moment::now(), LIMIT);
     assert!(!a.signal.is_proven());
 }
@@ -129,7 +128,7 @@ async fn a_channel_without_waiters_is_unsubscribed_once_even_if_that_fails() {
     drop(subscription);
     tokio::time::advance(LINGER).await;
     let batch = requests(&subscriptions).pop().unwrap();
-    assert_eq!(batch.command, PubSubCommand::Unsubscribe);
+    assert_eq!(batch.action, Action::Unsubscribe);
     subscriptions.answered(&batch, Err(refused()), Moment::now(), LIMIT);
     assert!(requests(&subscriptions).is_empty() && subscriptions.state().channels.is_empty());
 }
@@ -159,7 +158,7 @@ async fn a_subscription_is_kept_for_a_second_after_its_last_waiter() {
         assert_eq!(subscriptions.state().deferred.len(), 1, "one entry, however often waiters come and go");
     }
     tokio::time::advance(LINGER).await;
-    assert_eq!(names(&requests(&subscriptions)), [(PubSubCommand::Unsubscribe, vec!["a"])]);
+    assert_eq!(names(&requests(&subscriptions)), [(Action::Unsubscribe, vec!["a"])]);
     assert!(subscriptions.rejoin(|| "a".to_owned()).is_none(), "it is ending");
 }
 
@@ -170,35 +169,35 @@ async fn a_channel_whose_slot_has_moved_is_unsubscribed_on_both_nodes() {
     let next = |master: &PubSubNode| {
         let batch = subscriptions.state().batches(&HashSet::new(), |_| master.clone()).pop()?;
         subscriptions.answered(&batch, confirmed(&batch, &liveness), Moment::now(), LIMIT);
-        Some((batch.command, batch.node))
+        Some((batch.action, batch.node))
     };
     let waiter = subscriptions.add("a");
-    assert_eq!(next(&old), Some((PubSubCommand::Subscribe, old.clone())));
+    assert_eq!(next(&old), Some((Action::Subscribe, old.clone())));
     subscriptions.ended(|_| true);
-    assert_eq!(next(&new), Some((PubSubCommand::Subscribe, new.clone())), "the old node does not delay the waiter");
+    assert_eq!(next(&new), Some((Action::Subscribe, new.clone())), "the old node does not delay the waiter");
     drop(waiter);
     tokio::time::advance(LINGER).await;
-    assert_eq!(next(&new), Some((PubSubCommand::Unsubscribe, new.clone())));
-    assert_eq!(next(&new), Some((PubSubCommand::Unsubscribe, old)));
+    assert_eq!(next(&new), Some((Action::Unsubscribe, new.clone())));
+    assert_eq!(next(&new), Some((Action::Unsubscribe, old)));
     assert!(next(&new).is_none() && subscriptions.state().channels.is_empty());
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_failed_subscription_is_ended_and_never_relied_on() {
     let subscriptions = Arc::new(Subscriptions::default());
-    let refuse = |command| {
+    let refuse = |action| {
         let batch = requests(&subscriptions).pop().expect("there is a request");
-        assert_eq!(batch.command, command);
+        assert_eq!(batch.action, action);
         let loading = redis::parse_redis_value(b"-LOADING not yet\r\n").unwrap().extract_error().unwrap_err();
         let reply = PubSubReply { liveness: Arc::default(), outcomes: vec![Err(loading.into())] };
         subscriptions.answered(&batch, Ok(Some(reply)), Moment::now(), LIMIT);
     };
     let waiter = subscriptions.add("a");
-    refuse(PubSubCommand::Subscribe);
+    refuse(Action::Subscribe);
     drop(waiter);
-    refuse(PubSubCommand::Unsubscribe);
+    refuse(Action::Unsubscribe);
     assert!(subscriptions.rejoin(|| "a".to_owned()).is_none(), "the server has never confirmed it");
     assert!(requests(&subscriptions).is_empty());
     tokio::time::advance(PROOF_INTERVAL).await;
-    assert_eq!(names(&requests(&subscriptions)), [(PubSubCommand::Unsubscribe, vec!["a"])]);
+    assert_eq!(names(&requests(&subscriptions)), [(Action::Unsubscribe, vec!["a"])]);
 }

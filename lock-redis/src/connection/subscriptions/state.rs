@@ -9,10 +9,9 @@ use lock_core::backend::wait::{PROOF_INTERVAL, Signal};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
-use super::{Batch, LINGER, MAX_DELAY, PubSubNode};
+use super::{Action, Batch, LINGER, MAX_DELAY, PubSubNode};
 use crate::connection::liveness::Liveness;
 use crate::error::Failure;
-use crate::wire::pubsub_command::PubSubCommand;
 
 /// The most channels in one request, so that its confirmations arrive within the request timeout.
 const BATCH: usize = 512;
@@ -80,11 +79,11 @@ impl State {
                 deferred.insert((until, Arc::clone(name)));
                 return HANDLED;
             }
-            let (command, node) = match (&channel.subscribed, channel.waiters, channel.nodes.last()) {
+            let (action, node) = match (&channel.subscribed, channel.waiters, channel.nodes.last()) {
                 // The reply to the request marks the channel as changed again, if necessary.
                 (Subscribed::Requested(_), ..) | (Subscribed::On(_), 1.., _) => return HANDLED,
-                (Subscribed::No, 1.., _) => (PubSubCommand::Subscribe, node_of(name)),
-                (_, 0, Some(node)) => (PubSubCommand::Unsubscribe, node.clone()),
+                (Subscribed::No, 1.., _) => (Action::Subscribe, node_of(name)),
+                (_, 0, Some(node)) => (Action::Unsubscribe, node.clone()),
                 (_, 0, None) => {
                     channels.remove(name);
                     return HANDLED;
@@ -95,9 +94,9 @@ impl State {
             }
             let batch = batches.entry(node.clone()).or_insert_with(|| {
                 *requests += 1;
-                Batch { number: *requests, node, command, channels: Vec::new() }
+                Batch { number: *requests, node, action, channels: Vec::new() }
             });
-            if batch.command != command || batch.channels.len() == BATCH {
+            if batch.action != action || batch.channels.len() == BATCH {
                 return STILL_CHANGED;
             }
             if batch.node != PubSubNode::Unknown && !channel.nodes.contains(&batch.node) {
