@@ -144,22 +144,26 @@ impl Server {
                 Ok(Self::Cluster(url.hosts.iter().map(|host| url.of_redis(host, "").with_password()).collect()))
             }
             Scheme::RedisSentinel => {
-                // The sentinels have their own users.
-                let user = url.take(SENTINEL_USER).unwrap_or_default();
-                let password = url.take(SENTINEL_PASSWORD).unwrap_or_default();
+                let sentinel_user = url.take(SENTINEL_USER).unwrap_or_default();
+                let sentinel_password = url.take(SENTINEL_PASSWORD).unwrap_or_default();
                 let path = url.path.trim_start_matches('/').to_owned();
-                let (master, database) = path.split_once('/').unwrap_or((&path, ""));
-                let database = take_database(&mut url, database)?;
+                let (master_name, database_in_path) = path.split_once('/').unwrap_or((&path, ""));
+                let database = take_database(&mut url, database_in_path)?;
                 url.check_parameters(&[], &format!("{PARAMETERS}, sentinel-user, sentinel-password"))?;
-                if master.is_empty() {
+                if master_name.is_empty() {
                     let message = "the URL of the store does not name the master; write \
                                 redis-sentinel://HOST,HOST/MASTER, with the name that the sentinels use";
                     return Err(message.to_owned());
                 }
-                let master = url.of_redis(master, &database).with_password();
-                (url.user, url.password) = (user, password);
-                let sentinels = url.hosts.iter().map(|host| url.of_redis(host, "").with_password()).collect();
-                Ok(Self::Under { sentinels, master })
+                let master_url = url.of_redis(master_name, &database).with_password();
+                let sentinel_urls = url.hosts.iter().map(|host| {
+                    // The login in the URL of the store is the master's. The sentinels have their own users.
+                    let mut sentinel = url.of_redis(host, "");
+                    sentinel.user.clone_from(&sentinel_user);
+                    sentinel.password.clone_from(&sentinel_password);
+                    sentinel.with_password()
+                });
+                Ok(Self::Under { sentinels: sentinel_urls.collect(), master: master_url })
             }
             _ => server(url, PARAMETERS).map(Self::At),
         }
