@@ -60,7 +60,7 @@ impl Store {
             .map_err(|message| sources.blame_url(Failure::usage(message)))?;
         let store = Self { urls, is_redlock, sources, limits, kind };
         if store.scheme() == Scheme::ZooKeeper
-            && let Some(CleanLogin { extras, .. }) = store.clean_login()
+            && let Some(CleanedLogin { extras, .. }) = store.cleaned_login()
         {
             tracing::warn!("{extras}, so ZooKeeper treats it as another login; correct it");
         }
@@ -74,15 +74,15 @@ impl Store {
         let mut connected = self.connect_as_written().await;
         if connected.as_ref().is_err_and(is_refused_login)
             && self.scheme() != Scheme::ZooKeeper
-            && let Some(CleanLogin { urls, extras }) = self.clean_login()
+            && let Some(CleanedLogin { urls, extras }) = self.cleaned_login()
         {
             let sources = self.sources.clone();
             let read = || Self::new(urls, self.is_redlock, self.limits, sources);
-            let mut clean = with_default(NoSubscriber::new(), read)?;
-            connected = clean.connect_as_written().await;
+            let mut corrected_store = with_default(NoSubscriber::new(), read)?;
+            connected = corrected_store.connect_as_written().await;
             if connected.is_ok() {
                 tracing::warn!(name: NO_DANGER, "{extras}, and the store accepts it only without that; correct it");
-                *self = clean;
+                *self = corrected_store;
             }
         }
         connected.map_err(|error| advice::explain(self, error))
@@ -116,10 +116,10 @@ impl Store {
     }
 
     /// Returns `None` if no user and no password has invisible characters or quotes around it.
-    fn clean_login(&self) -> Option<CleanLogin> {
+    fn cleaned_login(&self) -> Option<CleanedLogin> {
         let mut urls = self.urls.clone();
         let mut extras = None;
-        let mut clean = |text: &mut String, what: &str, source: &str| {
+        let mut remove_extras = |text: &mut String, what: &str, source: &str| {
             if input::clean(text) != text {
                 extras = extras.take().or_else(|| Some(format!("{what} in {source} {}", input::extras(text)?)));
                 *text = input::clean(text).to_owned();
@@ -135,12 +135,12 @@ impl Store {
             if let Some(file) = &mut url.password_file {
                 file.needs_cleaning |= input::clean(&url.password) != url.password;
             }
-            clean(&mut url.password, "the password", source);
+            remove_extras(&mut url.password, "the password", source);
             for part in url.other_parts_of_logins() {
-                clean(part, "a login", &self.sources.url);
+                remove_extras(part, "a login", &self.sources.url);
             }
         }
-        Some(CleanLogin { urls, extras: extras? })
+        Some(CleanedLogin { urls, extras: extras? })
     }
 
     /// How far the clocks of the servers may differ, on a store whose clients decide when a lease has ended.
@@ -180,7 +180,7 @@ impl fmt::Debug for Store {
 }
 
 /// The URLs of a store without the invisible characters and quotes around their users and passwords.
-struct CleanLogin {
+struct CleanedLogin {
     urls: Vec<Url>,
     /// Describes the first of them, as in "the password in `HASP_PASSWORD` ends with a space".
     extras: String,

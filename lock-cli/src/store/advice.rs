@@ -34,7 +34,7 @@ fn about_login(store: &Store, error: &Error) -> Option<String> {
     } else if store.urls.iter().all(|url| !url.password.is_empty()) {
         let url = &store.sources.url;
         let password = &store.sources.password;
-        let extras = store.clean_login().map_or_default(|clean| format!(" ({})", clean.extras));
+        let extras = store.cleaned_login().map_or_default(|login| format!(" ({})", login.extras));
         let other = if store.scheme() == Scheme::RedisSentinel { ", or ?sentinel-password" } else { "" };
         format!("check the user in {url}, and the password in {password}{extras}{other}")
     } else {
