@@ -95,6 +95,11 @@ impl HeldLease {
         self.state().lease.deadline()
     }
 
+    /// The phase at this moment. As for [`loss`](Self::loss), a passed deadline or a fired signal counts at once.
+    pub(crate) fn phase(&self) -> Phase {
+        self.with(|state, _| state.lease.phase())
+    }
+
     /// Returns why the lease is no longer held, if it has ended. Once the deadline has passed or the backend has fired
     /// its signal, the lease is lost, whatever a later reply says.
     pub(crate) fn loss(&self) -> Option<LossReason> {

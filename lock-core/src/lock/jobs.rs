@@ -10,6 +10,7 @@ use tokio::time::timeout;
 
 use super::Lock;
 use crate::driver::HeldLease;
+use crate::driver::phase::Phase;
 use crate::{LockGuard, Result};
 
 /// After this time, a wait for jobs gets a warning.
@@ -47,7 +48,15 @@ async fn returned(lock: &Lock, held: &HeldLease) {
 }
 
 fn former_holder_with_jobs(lock: &Lock) -> Option<Arc<HeldLease>> {
-    // A reader or permit counts only after a loss. Otherwise a stream of them could keep the caller out of the queue.
-    let end = |held: &HeldLease| if held.grant.claim.mode.is_exclusive() { held.loss_for_work() } else { held.loss() };
-    lock.handle.driver.leases_with_jobs(&lock.key).into_iter().find(|held| end(held).is_some())
+    lock.handle.driver.leases_with_jobs(&lock.key).into_iter().find(|held| is_former_holder(held))
+}
+
+fn is_former_holder(held: &HeldLease) -> bool {
+    match held.phase() {
+        Phase::Held => false,
+        // The guard is gone, but the lease goes on. A reader or permit does not count yet, because a stream of them
+        // could keep the caller out of the queue.
+        Phase::LeftToJobs => held.grant.claim.mode.is_exclusive(),
+        Phase::Lost(_) | Phase::InGrace(..) | Phase::Expiring(_) | Phase::Releasing(_) => true,
+    }
 }
