@@ -141,10 +141,12 @@ fn a_space_after_a_new_password_is_reported() {
 fn a_plain_url_that_leads_to_a_replica_or_a_sentinel_is_told_the_url_for_sentinel() {
     let group = RedisSentinel::start().unwrap();
     group.set_automatic_failover(false).unwrap();
-    for server in [&group.servers()[1], &group.sentinels()[0]] {
-        let ended = run(&server.url(), "run --no-wait job -- true");
-        assert!(ended.code != 0 && ended.messages.contains(" redis-sentinel://"), "{ended:?}");
-        assert!(!ended.messages.contains("Connection::"), "{ended:?}");
+    let replica = group.servers()[1].addr();
+    let sentinel = group.sentinels()[0].addr();
+    for (address, code) in [(replica.to_string(), 69), (sentinel.to_string(), 64), (format!("{sentinel}/1"), 64)] {
+        let ended = run(&format!("redis://{address}"), "run --no-wait job -- true");
+        assert!(ended.code == code && ended.messages.contains("redis-sentinel://"), "{ended:?}");
+        assert!(!ended.messages.contains("permission"), "{ended:?}");
     }
 }
 
@@ -152,5 +154,5 @@ fn a_plain_url_that_leads_to_a_replica_or_a_sentinel_is_told_the_url_for_sentine
 fn a_full_server_is_reported_with_the_parameter_that_keeps_fewer_tokens() {
     let server = RedisServer::builder().config("maxmemory", "1").start().unwrap();
     let ended = run(&server.url(), "run --no-wait job -- true");
-    assert!(ended.code == 69 && ended.messages.contains("with ?retention="), "{ended:?}");
+    assert!(ended.code == 69 && ended.messages.contains("?retention="), "{ended:?}");
 }

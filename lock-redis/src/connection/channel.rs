@@ -6,7 +6,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, Either, join3, try_join};
+use futures_util::future::{BoxFuture, Either, join, join3};
 use lock_core::backend::wait::{self, Attempt};
 use lock_core::backend::{Grant, Stop, WakeUp};
 use lock_core::cli::NO_DANGER;
@@ -52,10 +52,9 @@ impl Channel {
     async fn probe_on(connection: &Connection, sample: &str, backend: &str) -> Result<Self> {
         connection.transport().open_pubsub().await.map_err(|failure| explain(&failure.at_start(), backend, CONNECT))?;
         let permissions = if connection.checks_later() {
-            // A failed check ends the test, which would otherwise blame the permissions for an unsuitable server.
-            let ((), permissions) =
-                try_join(connection.transport().check_server(), permissions(connection, sample, backend)).await?;
-            permissions
+            let (checked, permissions) =
+                join(connection.transport().check_server(), permissions(connection, sample, backend)).await;
+            checked.and(permissions)?
         } else {
             permissions(connection, sample, backend).await?
         };
@@ -227,8 +226,11 @@ fn permissions<'a>(
             );
             return Ok(Permissions { publish: true, subscribe: false });
         }
+        let lacks_publish = subscribers.as_ref().is_err_and(|failure| !failure.is_server_code("NOPERM"));
         let publish = permitted(subscribers.map(drop), backend)?;
-        if !publish || (connection.has_pushes() && !subscribe) {
+        if lacks_publish {
+            tracing::warn!(name: NO_DANGER, "waiters poll, because this server or proxy does not offer PUBLISH");
+        } else if !publish || (connection.has_pushes() && !subscribe) {
             tracing::warn!(
                 name: NO_DANGER,
                 channel,

@@ -50,7 +50,7 @@ impl Connection {
     /// # Errors
     ///
     /// `InvalidInput` for a URL of another form, `Unavailable` if the server cannot be reached, `Rejected` if the
-    /// server refuses the credentials, `Unsupported` if the server is too old, or is a sentinel, Garnet or Kvrocks.
+    /// server refuses the credentials, `Unsupported` if the server is too old, or is Garnet or Kvrocks.
     ///
     /// # Cancel safety
     ///

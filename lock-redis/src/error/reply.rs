@@ -9,13 +9,10 @@ pub(crate) const UNKNOWN_HASH: &str = "UNKNOWNHASH";
 
 /// The kind and the advice for an error reply, by its first word.
 pub(super) fn diagnose_code(code: &str, detail: &str) -> (ErrorKind, Advice) {
-    const REPLICA: (ErrorKind, Advice) = (
+    const REPLICA: (ErrorKind, &str) = (
         ErrorKind::Unavailable,
-        Advice::about(
-            Remedy::Code,
-            "it is a replica, so connect to the master, which under Sentinel needs {`Connection::connect_sentinel`, or \
-             with lock-any }redis-sentinel://HOST,HOST/MASTER",
-        ),
+        "it is a replica, so connect to the master, and if a redis:// URL leads to servers under Sentinel, connect \
+         through the sentinels (redis-sentinel:// for lock-any and hasp)",
     );
     const RECONFIGURED: (ErrorKind, &str) =
         (ErrorKind::Unavailable, "the cluster is down or being reconfigured, so try again");
@@ -26,8 +23,9 @@ pub(super) fn diagnose_code(code: &str, detail: &str) -> (ErrorKind, Advice) {
     let about = |kind, remedy, text| (kind, Advice::about(remedy, text));
     let (kind, text) = match code {
         "LOADING" => (ErrorKind::Unavailable, "it is still loading its data, so try again later"),
-        "READONLY" | "MASTERDOWN" | "REDIRECT" | "UNBLOCKED" => return REPLICA,
-        "ERR" if detail.contains("cannot be used with replica") => return REPLICA,
+        "READONLY" | "REDIRECT" | "UNBLOCKED" => REPLICA,
+        "ERR" if detail.contains("cannot be used with replica") => REPLICA,
+        "MASTERDOWN" => (ErrorKind::Unavailable, "it is a replica without its master, so connect to the master"),
         "BUSY" | "UNKILLABLE" => (ErrorKind::Unavailable, "a long script blocks it, see SCRIPT KILL"),
         "TRYAGAIN" | "CLUSTERDOWN" => RECONFIGURED,
         "ERR" if NOT_SERVED.iter().any(|words| detail.contains(words)) => RECONFIGURED,
@@ -50,11 +48,11 @@ pub(super) fn diagnose_code(code: &str, detail: &str) -> (ErrorKind, Advice) {
         {
             (ErrorKind::Rejected, "check the number of the database in the URL, and the user's permission for it")
         }
-        "OOM" => {
-            let text = "its memory is full, so raise maxmemory or free memory, and if you use many names, keep their \
-                        fencing tokens for less than a day with {`with_fence_outlives`, or in a URL }?retention=1h";
-            return about(ErrorKind::Rejected, Remedy::Code, text);
-        }
+        "OOM" => (
+            ErrorKind::Rejected,
+            "its memory is full, so raise maxmemory or free memory, and if you use many names, shorten the retention \
+             of their fencing tokens (?retention=1h for lock-any and hasp)",
+        ),
         "MISCONF" => (ErrorKind::Rejected, "it cannot save to its disk and refuses writes, see its log"),
         "NOPERM" => (ErrorKind::Rejected, "grant the user the missing permission (docs/stores/redis.md#permissions)"),
         "NOAUTH" | "WRONGPASS" => return about(ErrorKind::Rejected, Remedy::Login, "check user and password"),
@@ -67,9 +65,11 @@ pub(super) fn diagnose_code(code: &str, detail: &str) -> (ErrorKind, Advice) {
                         }redis-cluster://HOST,HOST";
             return about(ErrorKind::Unsupported, Remedy::Code, text);
         }
-        "ERR" if is_unknown_command(detail) => {
-            (ErrorKind::Unsupported, "the server or a proxy in front of it lacks this command, so use one that has it")
-        }
+        "ERR" if is_unknown_command(detail) => (
+            ErrorKind::Unsupported,
+            "the server or a proxy in front of it lacks this command, so use one that has it, or if it is a sentinel, \
+             connect through it (redis-sentinel:// for lock-any and hasp)",
+        ),
         // Redis 6.0 refuses `ZADD GT`. This happens only if the user may not read the version.
         "ERR" if detail.starts_with("Error running script") && detail.contains("syntax error") => {
             (ErrorKind::Unsupported, "shared locks and semaphores need Redis 6.2 or newer, so upgrade it")

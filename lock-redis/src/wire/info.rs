@@ -1,6 +1,6 @@
 //! What a server says about itself, in its replies to INFO and HELLO.
 
-use lock_core::{Advice, Effect, Error, ErrorKind, Remedy, Result};
+use lock_core::{Effect, Error, ErrorKind, Result};
 use redis::{FromRedisValue, Value};
 
 use crate::error::CONNECT;
@@ -17,9 +17,6 @@ pub(crate) const SHARDED: (u32, u32) = (7, 0);
 /// Servers that report a `redis_version`, but are not supported: the field with their own version, and their name.
 /// Garnet runs a script atomically only with `--lua-transaction-mode`, so by default a lock can have two holders.
 const UNSUPPORTED: [(&str, &str); 2] = [("garnet_version", "Garnet"), ("kvrocks_version", "Kvrocks")];
-
-/// The fields that say whether a server is a sentinel: in INFO of Redis, in INFO of Valkey, and in HELLO.
-const MODES: [&str; 3] = ["redis_mode", "server_mode", "mode"];
 
 pub(crate) fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
     info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).map(str::trim)
@@ -48,19 +45,12 @@ pub(crate) fn check_hello(hello: &Value, server: &str) -> Result<()> {
     Ok(())
 }
 
-/// Fails if the field shows a sentinel, or is the version of a server that is not supported.
+/// Fails if the field is the version of a server that is not supported.
 fn check_field(name: &str, value: &str, server: &str) -> Result<()> {
-    if MODES.contains(&name) && value == "sentinel" {
-        let advice = "use {`Connection::connect_sentinel`, or with lock-any }redis-sentinel://HOST,HOST/MASTER";
-        return Err(unsupported(
-            format!("{server} is a sentinel, which keeps no locks"),
-            Advice::about(Remedy::Code, advice),
-        ));
-    }
     let Some((_, product)) = UNSUPPORTED.iter().find(|(own_field, _)| *own_field == name) else { return Ok(()) };
     Err(unsupported(format!("{server} is {product} {value}, which is not supported"), "use Redis or Valkey"))
 }
 
-fn unsupported(problem: String, advice: impl Into<Advice>) -> Error {
+fn unsupported(problem: String, advice: &'static str) -> Error {
     Error::new(ErrorKind::Unsupported, Effect::None, "redis", CONNECT, problem).with_advice(advice)
 }
