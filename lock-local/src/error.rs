@@ -26,7 +26,8 @@ impl Failure {
 
     /// The file system has refused to `action` the `path`.
     pub(crate) fn io(action: &str, path: &Path, error: io::Error) -> Self {
-        Self::io_with_advice(action, path, error, "give this user access, or use another directory")
+        let if_denied = "give this user access (see `hasp doctor`), or name another directory in all clients";
+        Self::io_with_advice(action, path, error, if_denied)
     }
 
     /// Like [`io`](Self::io), with the advice for a missing permission.

@@ -32,6 +32,7 @@ const FILE_SYSTEMS: [(&str, u32); 8] = [
 ];
 
 /// Bits of a file's mode.
+const WRITABLE_BY_GROUP: u32 = 0o020;
 const WRITABLE_BY_GROUP_OR_OTHERS: u32 = 0o022;
 const STICKY: u32 = 0o1000;
 
@@ -134,19 +135,27 @@ pub(crate) fn prepare(directory: &Path, is_private: bool) -> Result<Access> {
     Ok(Access { directory: directory.to_owned(), user: found.uid(), group: found.gid(), mode: found.mode() & 0o2777 })
 }
 
-/// How this user gets access to the directory of a store.
-fn advice_for_access(directory: &Path, is_private: bool) -> String {
+/// How this user gets access to the directory of a store. No command is recursive, because the path may be mistaken.
+pub(crate) fn advice_for_access(directory: &Path, is_private: bool) -> String {
+    if is_private {
+        // A command that creates the default directory would hide that it excludes no other user.
+        return "name another directory in all clients, and create it as root for a group of their users, as with \
+                `install -d -m 2770 -g GROUP /var/lib/hasp`"
+            .to_owned();
+    }
     let path = format!("'{}'", directory.display().to_string().replace('\'', r"'\''"));
-    let remedy = match fs::metadata(directory).map_err(|error| error.kind()) {
-        Err(io::ErrorKind::PermissionDenied) => "let this user enter each directory above it".to_owned(),
-        _ if is_private => format!("run as root `install -d -m 700 -o {} {path}`", geteuid()),
-        Err(_) => format!("create it as root for a group of its users, with `install -d -m 2770 -g GROUP {path}`"),
+    let remedy = match fs::metadata(directory) {
+        Ok(found) if found.mode() & WRITABLE_BY_GROUP != 0 => format!("add this user to its group {}", found.gid()),
         Ok(_) => format!(
-            "if it has only locks, share it as root with a group of its users, with `chgrp -R GROUP {path} && chmod -R \
-             g+rwX {path}`"
+            "if it is only for locks, share it as root with a group of its users, with `chgrp GROUP {path} && chmod \
+             g+rwx {path}`"
         ),
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+            "let this user enter each directory above it".to_owned()
+        }
+        Err(_) => format!("create it as root for a group of its users, with `install -d -m 2770 -g GROUP {path}`"),
     };
-    format!("use another directory, or {remedy}")
+    format!("{remedy}, or name another directory in all clients")
 }
 
 /// The owner, the mode and the ACL of a store's directory. Everything in it gets the same, so that every user of the

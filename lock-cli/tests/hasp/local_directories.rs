@@ -101,7 +101,7 @@ fn the_error_for_a_directory_without_access_has_the_command_that_gives_it() {
     let store = r#"export HASP_STORE="local:it's locks/ours";"#;
     // The modes also deny access to an owner that is not root.
     let missing = r#"mkdir -m 555 "it's locks""#;
-    let private = r#"mkdir -m 755 "it's locks"; ./hasp run job -- true; chmod 500 "it's locks/ours""#;
+    let private = r#"mkdir -m 755 "it's locks"; mkdir -m 500 "it's locks/ours""#;
     for setup in [missing, private] {
         machine.must(&format!(r#"{store} rm -rf "it's locks"; {setup}"#));
         let refused = machine.shell(&format!("{store} set +x; $bob ./hasp run job -- true"));

@@ -42,3 +42,16 @@ fn the_default_directory_must_be_private() {
         if chown(&directory, Some(1), None).is_ok() { &directory } else { temporary.path().parent().unwrap() };
     assert!(error_of(open(foreign)).to_string().contains("belongs to user"));
 }
+
+#[test]
+fn the_advice_for_access_takes_no_locks_away_from_other_users() {
+    let temporary = tempfile::tempdir().unwrap();
+    let advice = |is_private| crate::system::advice_for_access(temporary.path(), is_private);
+    assert!(advice(true).starts_with("name another directory in all clients"), "{}", advice(true));
+
+    set_mode(temporary.path(), 0o755);
+    assert!(advice(false).contains("chgrp") && !advice(false).contains(" -R"), "{}", advice(false));
+
+    set_mode(temporary.path(), 0o2770);
+    assert!(advice(false).starts_with("add this user to its group"), "{}", advice(false));
+}
