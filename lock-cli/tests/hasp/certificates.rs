@@ -92,7 +92,7 @@ fn a_redis_and_a_redlock_take_a_private_ca_and_a_client_certificate() {
     files.write("both.pem", &format!("\u{feff}{}{}", files.own.server(), files.own.key()).replace('\n', "\r\n"));
     files.write("locked.key", &files.own.key().replace("PRIVATE KEY", "ENCRYPTED PRIVATE KEY"));
     files.write("trusted.crt", &files.own.authority().replace("CERTIFICATE", "TRUSTED CERTIFICATE"));
-    files.expect(&format!("{url}?sslrootcert=trusted.crt"), 64, "convert it with `openssl x509");
+    files.expect(&format!("{url}?sslrootcert=trusted.crt"), 64, "form of trusted certificates");
     for (query, code, message) in [
         ("sslcert=both.pem", 0, ""),
         ("sslcert=other.crt&sslkey=other.key", 69, "client certificate"),
@@ -182,7 +182,7 @@ fn postgres_takes_a_private_ca_and_a_client_certificate() {
         ("sslrootcert=other-ca.crt", 0, "has no effect with sslmode=prefer"),
         ("sslmode=verify-full&sslrootcert=missing.crt", 69, "`missing.crt` of `sslrootcert`"),
         ("sslmode=verify-full&sslrootcert=bom.crt", 0, ""),
-        ("sslmode=verify-full&sslrootcert=trusted.crt", 69, "convert it with `openssl x509"),
+        ("sslmode=verify-full&sslrootcert=trusted.crt", 69, "form of trusted certificates"),
         ("sslrootcert=system", 69, "its CA is unknown"),
     ] {
         files.expect(&format!("{store}&{query}"), code, message);

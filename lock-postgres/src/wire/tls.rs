@@ -45,7 +45,8 @@ fn certificates(pem: &str, parameter: &str) -> Result<Vec<CertificateDer<'static
     match tls::certificates(pem.trim_start().as_bytes()) {
         Some(found) if !found.is_empty() => Ok(found),
         _ if pem.contains("BEGIN TRUSTED CERTIFICATE") => Err(format!(
-            "`{parameter}` has OpenSSL's own form of a trusted certificate, so convert it with `openssl x509 -in FILE`"
+            "`{parameter}` has OpenSSL's own form of trusted certificates, so name a plain PEM file, or convert your \
+             CA's certificate alone with `openssl x509 -in FILE`"
         )),
         _ => Err(format!("`{parameter}` contains no complete certificate")),
     }

@@ -52,7 +52,8 @@ fn read_certificates(parameter: &str, file: &str) -> Result<(String, Vec<Certifi
     match tls::certificates(text.as_bytes()) {
         Some(certificates) if !certificates.is_empty() => Ok((text, certificates)),
         _ if text.contains("BEGIN TRUSTED CERTIFICATE") => {
-            let problem = "it has OpenSSL's own form of a trusted certificate; convert it with `openssl x509 -in FILE`";
+            let problem = "it has OpenSSL's own form of trusted certificates; name a plain PEM file, or convert your \
+                           CA's certificate alone with `openssl x509 -in FILE`";
             Err(unusable(parameter, file, problem))
         }
         _ => Err(unusable(parameter, file, "it contains no complete certificate; name a PEM file")),
