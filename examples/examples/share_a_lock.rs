@@ -1,7 +1,7 @@
 //! How do many readers hold a lock together, while a writer holds it alone?
 //!
 //! `shared()` turns a lock into a read lock. A writer uses the same key without `shared()`. Readers that come after a
-//! waiting writer wait behind it, so the writer gets its turn. On Redis this needs the strategy `fair`, whose waiters queue.
+//! waiting writer wait behind it, so the writer gets its turn. On Redis this needs `?strategy=fair`.
 
 use std::time::Duration;
 

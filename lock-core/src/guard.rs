@@ -182,8 +182,8 @@ impl LockGuard {
     /// # Cancel safety
     ///
     /// If the future is dropped, `body` is dropped at its current `await` and the lock is released. **A request that
-    /// `body` has already sent goes on**, so a database may still execute it while the next holder works. Let the
-    /// resource check the [fencing token](FencingToken), or take a lock of its own.
+    /// `body` has already sent goes on**, so a database may still execute it while the next holder works. Take a
+    /// lock in the database too, or store the [fencing token](FencingToken) there before you read.
     pub async fn run<F, T>(self, body: F) -> Result<T>
     where
         F: AsyncFnOnce(&Self) -> T, // write `async |guard| { ... }`; the compiler points here for other closures
@@ -281,7 +281,7 @@ impl LockGuard {
     /// store knows whether the lock was still held. It first waits for the work of
     /// [`spawn_blocking`](LockGuard::spawn_blocking).
     ///
-    /// Commit a transaction before this call. Otherwise the next holder may read the data before it has changed.
+    /// Commit a transaction before this call. Otherwise the next holder may read the old data.
     ///
     /// If the store does not answer, the release is repeated for
     /// [`Options::unavailable_after`](crate::Options::unavailable_after), but not beyond the end of the lease, and at

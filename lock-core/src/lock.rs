@@ -161,7 +161,7 @@ impl Lock {
     ///
     /// - Most endpoints lead to another etcd cluster.
     /// - Kubernetes fails, and the kubeconfig now has another server, CA or login.
-    /// - The tables in PostgreSQL are gone. `lock-any` creates them again instead.
+    /// - The tables in PostgreSQL or MySQL are gone. `lock-any` creates them again instead.
     ///
     /// That counts as an outage for one ttl, and on PostgreSQL for at least 10 s, so that the leases of the old store
     /// end. Afterwards calls fail with `Rejected`. End the program then, and let a service manager restart it. Only a
@@ -251,8 +251,8 @@ impl Lock {
     /// # Cancel safety
     ///
     /// If the future is dropped, `body` is dropped at its current `await` and the lock is released. **A request that
-    /// `body` has already sent goes on**, so a database may still execute it while the next holder works. Let the
-    /// resource check the [fencing token](crate::FencingToken), or take a lock of its own.
+    /// `body` has already sent goes on**, so a database may still execute it while the next holder works. Take a
+    /// lock in the database too, or store the [fencing token](crate::FencingToken) there before you read.
     ///
     /// # Examples
     ///

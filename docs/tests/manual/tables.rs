@@ -123,6 +123,9 @@ fn check_options(page: &str, name: &str, defaults: &dyn Debug) {
     for row in rows.iter().filter(|row| row[0] != "with_acls") {
         let field = format!("    {}: ", row[0].trim_start_matches("with_"));
         let value = defaults.lines().find_map(|line| line.strip_prefix(&field)?.strip_suffix(','));
+        // `false` would suggest an argument.
+        let takes_no_argument = listing.contains(&format!("fn {name}::{}(self)", row[0]));
+        let value = value.map(|value| if takes_no_argument && value == "false" { "off" } else { value });
         if let Some(expected) = value.and_then(in_words) {
             assert_eq!(row[1].rsplit("::").next().unwrap(), expected, "{page}: the default of {}", row[0]);
             checked += 1;
