@@ -76,9 +76,9 @@ pub(crate) struct Options {
     #[arg(long, value_name = "DURATION", value_parser = duration::parse_ttl)]
     min_hold: Option<Duration>,
     /// The time that the command has to stop after SIGTERM, while the lock still protects it. Then it is killed. If the
-    /// lease is about to expire, or --max-hold is almost over, this time is capped at a third of the ttl. If another
-    /// signal ends the command, its remaining processes get the full time. If the lock is lost already, the command is
-    /// killed within a second.
+    /// lease is about to expire, or --max-hold is almost over, this time is capped at a third of the ttl. If a signal
+    /// from outside ends the command, its remaining processes get the full time. If the lock is lost already, the
+    /// command is killed within a second.
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration::parse)]
     grace: Duration,
     /// Send signals only to the command, and not to the processes that it has started. Use this if the command passes

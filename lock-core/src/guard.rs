@@ -183,7 +183,8 @@ impl LockGuard {
     ///
     /// If the future is dropped, `body` is dropped at its current `await` and the lock is released. **A request that
     /// `body` has already sent goes on**, so a database may still execute it while the next holder works. Take a
-    /// lock in the database too, or store the [fencing token](FencingToken) there before you read.
+    /// lock of the database on the same connection too. Or store the [fencing token](FencingToken) before you
+    /// read, and check it in each write.
     pub async fn run<F, T>(self, body: F) -> Result<T>
     where
         F: AsyncFnOnce(&Self) -> T, // write `async |guard| { ... }`; the compiler points here for other closures

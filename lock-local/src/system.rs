@@ -138,17 +138,19 @@ pub(crate) fn prepare(directory: &Path, is_private: bool) -> Result<Access> {
 /// How this user gets access to the directory of a store. No command is recursive, because the path may be mistaken.
 pub(crate) fn advice_for_access(directory: &Path, is_private: bool) -> String {
     if is_private {
-        // A command that creates the default directory would hide that it excludes no other user.
-        return "name another directory in all clients, and create it as root for a group of their users, as with \
-                `install -d -m 2770 -g GROUP /var/lib/hasp`"
+        // The default directory excludes no other user. `mkdir` leaves a directory alone that others already share.
+        return "for several users, name another directory in all clients, which root creates with `mkdir -m 2770 \
+                /var/lib/hasp && chgrp GROUP /var/lib/hasp`, or for this user alone, give it access to its home"
             .to_owned();
     }
     let path = format!("'{}'", directory.display().to_string().replace('\'', r"'\''"));
     let remedy = match fs::metadata(directory) {
-        Ok(found) if found.mode() & WRITABLE_BY_GROUP != 0 => format!("add this user to its group {}", found.gid()),
+        Ok(found) if found.mode() & WRITABLE_BY_GROUP != 0 => {
+            "give this user the access that its other users have, by their group or its ACL".to_owned()
+        }
         Ok(_) => format!(
             "if it is only for locks, share it as root with a group of its users, with `chgrp GROUP {path} && chmod \
-             g+rwx {path}`"
+             g+rwx {path}`, and then run `hasp doctor` as this user"
         ),
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
             "let this user enter each directory above it".to_owned()

@@ -101,16 +101,24 @@ fn the_error_for_a_directory_without_access_has_the_command_that_gives_it() {
     let store = r#"export HASP_STORE="local:it's locks/ours";"#;
     // The modes also deny access to an owner that is not root.
     let missing = r#"mkdir -m 555 "it's locks""#;
-    let private = r#"mkdir -m 755 "it's locks"; mkdir -m 500 "it's locks/ours""#;
-    for setup in [missing, private] {
-        machine.must(&format!(r#"{store} rm -rf "it's locks"; {setup}"#));
+    let used = r#"mkdir -m 755 "it's locks"; ./hasp run job -- true; chmod 500 "it's locks/ours""#;
+    for setup in [missing, used] {
+        let must = |script: &str| machine.must(&format!("{store} {script}"));
+        must(&format!(r#"rm -rf "it's locks"; {setup}"#));
         let refused = machine.shell(&format!("{store} set +x; $bob ./hasp run job -- true"));
         assert_eq!(refused.code, 69, "{refused:?}");
 
-        let command = refused.messages.rsplit('`').nth(1).unwrap().replace("GROUP", "$GROUP");
-        let as_root = format!(r#"chmod -R u+w "it's locks"; {command}"#);
-        machine
-            .must(&format!(r#"{store} {as_root}; for user in "$bob" "$cat"; do $user ./hasp run job -- true; done"#));
+        let error = refused.messages.lines().last().unwrap();
+        let command = error.split('`').find(|part| part.contains("GROUP")).unwrap();
+        // An owner that is not root first needs its own access again.
+        must(&format!(r#"chmod -R u+w "it's locks"; {}"#, command.replace("GROUP", "$GROUP")));
+        // Doctor has the command for the locks that the directory already contains.
+        let permissions = finding(&must("$bob ./hasp doctor --json || true"), "rights");
+        if let Some(fix) = permissions["fix"].as_str() {
+            assert!(error.contains("then run `hasp doctor`"), "{error}");
+            must(&format!(r#"cd "it's locks/ours"; {}"#, fix.split('`').nth(1).unwrap()));
+        }
+        must(r#"for user in "$bob" "$cat"; do $user ./hasp run job -- true; done"#);
     }
 }
 

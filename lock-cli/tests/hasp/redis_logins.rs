@@ -147,7 +147,11 @@ fn a_plain_url_that_leads_to_a_replica_or_a_sentinel_is_told_the_url_for_sentine
         let ended = run(&format!("redis://{address}"), "run --no-wait job -- true");
         assert!(ended.code == code && ended.messages.contains("redis-sentinel://"), "{ended:?}");
         assert!(!ended.messages.contains("permission"), "{ended:?}");
+        assert_eq!(ended.messages.contains("does not offer PUBLISH"), address == sentinel.to_string(), "{ended:?}");
     }
+
+    let same_port = run(&format!("redis-sentinel://{replica}/{}", RedisSentinel::NAME), "run --no-wait job -- true");
+    assert!(same_port.code == 64 && same_port.messages.contains("it is no sentinel"), "{same_port:?}");
 }
 
 #[test]

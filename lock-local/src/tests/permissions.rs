@@ -47,11 +47,11 @@ fn the_default_directory_must_be_private() {
 fn the_advice_for_access_takes_no_locks_away_from_other_users() {
     let temporary = tempfile::tempdir().unwrap();
     let advice = |is_private| crate::system::advice_for_access(temporary.path(), is_private);
-    assert!(advice(true).starts_with("name another directory in all clients"), "{}", advice(true));
+    assert!(advice(true).starts_with("for several users") && advice(true).contains("`mkdir"), "{}", advice(true));
 
     set_mode(temporary.path(), 0o755);
     assert!(advice(false).contains("chgrp") && !advice(false).contains(" -R"), "{}", advice(false));
 
     set_mode(temporary.path(), 0o2770);
-    assert!(advice(false).starts_with("add this user to its group"), "{}", advice(false));
+    assert!(advice(false).contains("its other users have") && !advice(false).contains("chgrp"), "{}", advice(false));
 }

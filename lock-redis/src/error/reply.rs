@@ -65,6 +65,10 @@ pub(super) fn diagnose_code(code: &str, detail: &str) -> (ErrorKind, Advice) {
                         }redis-cluster://HOST,HOST";
             return about(ErrorKind::Unsupported, Remedy::Code, text);
         }
+        "ERR" if is_unknown_command(detail) && detail.contains("SENTINEL") => (
+            ErrorKind::Unsupported,
+            "it is no sentinel, so name the addresses of the sentinels, usually with port 26379",
+        ),
         "ERR" if is_unknown_command(detail) => (
             ErrorKind::Unsupported,
             "the server or a proxy in front of it lacks this command, so use one that has it, or if it is a sentinel, \
