@@ -138,9 +138,10 @@ pub(crate) fn prepare(directory: &Path, is_private: bool) -> Result<Access> {
 /// How this user gets access to the directory of a store. No command is recursive, because the path may be mistaken.
 pub(crate) fn advice_for_access(directory: &Path, is_private: bool) -> String {
     if is_private {
-        // The default directory excludes no other user. `mkdir` leaves a directory alone that others already share.
-        return "for several users, name another directory in all clients, which root creates with `mkdir -m 2770 \
-                /var/lib/hasp && chgrp GROUP /var/lib/hasp`, or for this user alone, give it access to its home"
+        // The default directory excludes no other user. `install` would change a directory that others already share.
+        return "for several users, name another directory in all clients, which root creates with `test ! -e \
+                /var/lib/hasp && install -d -m 2770 -g GROUP /var/lib/hasp`, or for this user alone, create this \
+                directory as root and make this user its owner"
             .to_owned();
     }
     let path = format!("'{}'", directory.display().to_string().replace('\'', r"'\''"));

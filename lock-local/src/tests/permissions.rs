@@ -47,7 +47,7 @@ fn the_default_directory_must_be_private() {
 fn the_advice_for_access_takes_no_locks_away_from_other_users() {
     let temporary = tempfile::tempdir().unwrap();
     let advice = |is_private| crate::system::advice_for_access(temporary.path(), is_private);
-    assert!(advice(true).starts_with("for several users") && advice(true).contains("`mkdir"), "{}", advice(true));
+    assert!(advice(true).starts_with("for several users") && advice(true).contains("`test ! -e"), "{}", advice(true));
 
     set_mode(temporary.path(), 0o755);
     assert!(advice(false).contains("chgrp") && !advice(false).contains(" -R"), "{}", advice(false));
