@@ -140,8 +140,8 @@ pub(crate) fn advice_for_access(directory: &Path, is_private: bool) -> String {
     if is_private {
         // The default directory excludes no other user. `install` would change a directory that others already share.
         return "for several users, name another directory in all clients, which root creates with `test ! -e \
-                /var/lib/hasp && install -d -m 2770 -g GROUP /var/lib/hasp`, or for this user alone, create this \
-                directory as root and make this user its owner"
+                /var/lib/hasp && install -d -m 2770 -g GROUP /var/lib/hasp`, or for this user alone, create the \
+                default directory as root, make this user its owner, and let it enter each directory above"
             .to_owned();
     }
     let path = format!("'{}'", directory.display().to_string().replace('\'', r"'\''"));
