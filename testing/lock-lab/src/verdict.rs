@@ -232,8 +232,8 @@ fn not_played(reason: NotPlayable) -> Explanation {
         }
         NotPlayable::NO_ROW => "Check in your code that a renewal which changes no row ends the work.",
         NotPlayable::NO_ANSWER => {
-            "Let `try` get your client library's error within 10 s, and not a timeout of the driver, for example with \
-             `maxRetriesPerRequest: 2` in ioredis. Or check in your code that an error is never a grant."
+            "Let `try` get your client library's error within 10 s, for example with `maxRetriesPerRequest: 2` in \
+             ioredis. A timeout of the driver does not count. Or check in your code that an error is never a grant."
         }
         _ => "Answer each command only after the store has answered, and renew the lock until its release.",
     };
