@@ -7,7 +7,7 @@
 //! 3. So the near clients leave the race one after another, until only the most distant one is left.
 //! 4. A waiter may have stopped. So a client that has stepped back takes a lock that stays free for a *gap*.
 //! 5. The timeouts of local tasks can cut a step back short. The client then repeats it after its next turn, and heeds
-//!    [fewer of them](Heeded). So these tasks cannot starve a waiter.
+//!    [fewer of them](Heeded). So these tasks cannot starve a waiter that the store has counted.
 //! 6. Each step back that nobody uses earns a longer *rest*, in which the client heeds all timeouts. If waiters are
 //!    only [assumed](Grant::assume_waiters), it does not step back at all during a rest.
 //!
@@ -308,6 +308,10 @@ impl Contest {
     }
 
     fn owes_step_back(&self) -> bool {
+        // No call may fail for waiters that perhaps do not exist.
+        if self.waiters.are_assumed {
+            return false;
+        }
         self.progress.as_ref().is_some_and(|progress| match progress.ended() {
             Some(End::Served | End::Unwanted { .. }) => false,
             // A repeat gets more time only if the tasks behind the caller may have shortened this one.

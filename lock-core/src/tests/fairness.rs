@@ -278,6 +278,24 @@ async fn short_timeouts_seldom_fail_for_a_stopped_waiter() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn no_timeout_fails_for_waiters_that_are_only_assumed() {
+    for limit in [20, 50, 100, 250] {
+        let (race, mut busy) = (Race::new(Push), JoinSet::new());
+        race.state().is_blind = true;
+        let lock = race.lock(0);
+        for call in 0..600 {
+            let result = lock.run_within(ms(limit), async |_| pass(ms(50)).await).await;
+            assert!(result.is_ok(), "call {call} with {limit} ms: {result:?}");
+        }
+        keep_busy(&mut busy, lock.clone(), ms(5));
+        let results = keep_requesting(&mut busy, lock, 23, limit, 1);
+        pass(ms(30_000)).await;
+        let results = results.lock().unwrap();
+        assert!(results.failed == 0 && results.served > 1_000, "{limit} ms: {results:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_lock_without_waiters_pays_nothing() {
     let race = Race::new(Push);
     let locks = race.client(0);
