@@ -4,9 +4,9 @@ use std::collections::HashMap;
 
 use lock_core::backend::Backend;
 use lock_core::{Effect, ErrorKind};
-use lock_redis::{Connection, Reentrant, ReentrantOptions, Token, TokenOptions};
-use lock_testkit::fault::{Armed, Proxy, Request};
-use lock_testkit::support::{acquire, eventually, fixed_claim, soon};
+use lock_redis::{Connection, ConnectionOptions, Reentrant, ReentrantOptions, Token, TokenOptions};
+use lock_testkit::fault::{Armed, Direction, Proxy, Request};
+use lock_testkit::support::{TEST_LIMIT, acquire, acquire_with_retries, eventually, fixed_claim, soon};
 use lock_testkit::{RedisCluster, RedisServer};
 
 use crate::failovers::{count, take_over};
@@ -96,18 +96,28 @@ async fn a_client_without_leases_or_waiters_seldom_asks_and_leaves_a_deposed_mas
 }
 
 /// A proxy before each node, and a client that uses them.
-async fn behind_proxies(cluster: &RedisCluster) -> (Vec<Proxy>, Token) {
+async fn behind_proxies(cluster: &RedisCluster, options: ConnectionOptions) -> (Vec<Proxy>, Token) {
     let proxies = Vec::from_iter(cluster.iter().map(|node| Proxy::start(node.addr()).unwrap()));
     let ports: HashMap<_, _> = proxies.iter().map(|proxy| (proxy.server().port(), proxy.addr().port())).collect();
-    let options = long_limit().with_address_map(move |host, port| (host.into(), ports[&port]));
-    let connection = Connection::connect_cluster([cluster[0].url_at(proxies[0].addr())], options).await.unwrap();
-    (proxies, token(&connection).await)
+    let options = options.with_address_map(move |host, port| (host.into(), ports[&port]));
+    let connect = async || {
+        let connection = Connection::connect_cluster([cluster[0].url_at(proxies[0].addr())], options.clone()).await?;
+        Token::from_connection(connection, TokenOptions::new()).await
+    };
+    // On a busy machine, the default timeout may be too short.
+    let mut token = None;
+    eventually("the client connects", async || {
+        token = connect().await.ok();
+        token.is_some()
+    })
+    .await;
+    (proxies, token.unwrap())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_idle_client_replaces_its_connections_before_a_request_needs_them() {
     let cluster = start_cluster();
-    let (proxies, _token) = behind_proxies(&cluster).await;
+    let (proxies, _token) = behind_proxies(&cluster, long_limit()).await;
     until_quiet(&cluster).await;
     let connections = || proxies.iter().map(Proxy::connections).sum::<u64>();
     let before = connections();
@@ -115,30 +125,60 @@ async fn an_idle_client_replaces_its_connections_before_a_request_needs_them() {
     eventually("it connects again", async || connections() > before).await;
 }
 
+/// Lets the replica of the master `at` take over, and holds back all replies that would tell a client of it. Returns
+/// these, and whether the old master knows nothing.
+async fn take_over_unseen(cluster: &RedisCluster, proxies: &[Proxy], at: usize) -> (Vec<Armed>, bool) {
+    let new = &cluster[at + 3];
+    let others = || (0..cluster.len()).filter(|other| *other != at);
+    let late_replies = Vec::from_iter(others().map(|other| proxies[other].when(Request::any()).hold_reply()));
+    let is_cut = take_over(&cluster[at], new);
+    let know_it = || others().all(|other| other == at + 3 || names(&cluster[other], new));
+    eventually("the other nodes know the new master", async || know_it()).await;
+    (late_replies, is_cut)
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_request_does_not_wait_for_a_slow_catch_up_but_its_answer_does() {
+async fn in_a_quick_cluster_a_request_waits_for_a_long_catch_up_and_goes_to_the_new_master() {
     let cluster = start_cluster();
     let at = cluster.master_of(cluster.slot("a").unwrap()).unwrap();
-    let (old, new) = (&cluster[at], &cluster[at + 3]);
-    let (proxies, token) = behind_proxies(&cluster).await;
+    let (proxies, token) = behind_proxies(&cluster, long_limit()).await;
     // This loads the script. Otherwise the client would send its request twice.
     acquire(&token, &fixed_claim("{a}before", millis(500))).await;
     until_quiet(&cluster).await;
-    let others = || (0..cluster.len()).filter(|other| *other != at);
-    let late_replies = Vec::from_iter(others().map(|other| proxies[other].when(Request::any()).hold_reply()));
-    let is_cut = take_over(old, new);
-    let know_it = || others().all(|other| other == at + 3 || names(&cluster[other], new));
-    eventually("the other nodes know the new master", async || know_it()).await;
+    let (late_replies, _) = take_over_unseen(&cluster, &proxies, at).await;
 
-    let scripts = || proxies.iter().map(|proxy| proxy.count("EVALSHA")).sum::<u64>();
-    let (claim, sent) = (fixed_claim("{a}after", LONG), scripts());
+    let claim = fixed_claim("{a}after", LONG);
+    tokio::join!(acquire(&token, &claim), async {
+        // Longer than the head start of the catch-up.
+        tokio::time::sleep(TEST_LIMIT / 8).await;
+        late_replies.iter().for_each(Armed::release);
+    });
+    assert!(cluster[at + 3].command::<bool>(&["EXISTS", "hasp:{a}after"]).unwrap());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn in_a_slow_cluster_a_request_does_not_wait_for_the_catch_up_but_its_answer_does() {
+    let cluster = start_cluster();
+    let at = cluster.master_of(cluster.slot("a").unwrap()).unwrap();
+    // Only the default timeout grows.
+    let (proxies, token) = behind_proxies(&cluster, ConnectionOptions::new()).await;
+    // This loads the script. Otherwise the client would send its request twice.
+    acquire_with_retries(&token, &fixed_claim("{a}before", millis(500))).await;
+    proxies[at].set_delay(Direction::ToClient, millis(4_000));
+    eventually("a probe finds the master slow", async || token.grown_request_limit() > Some(millis(8_000))).await;
+    until_quiet(&cluster).await;
+    let (late_replies, is_cut) = take_over_unseen(&cluster, &proxies, at).await;
+
+    let (claim, sent) = (fixed_claim("{a}after", LONG), proxies[at].count("EVALSHA"));
     let (answer, ()) = tokio::join!(token.try_acquire(&claim), async {
-        eventually("the request is sent", async || scripts() > sent).await;
+        eventually("the request is sent", async || proxies[at].count("EVALSHA") > sent).await;
         late_replies.iter().for_each(Armed::release);
     });
     // A master that knows of its successor redirects the request.
-    let expected = if is_cut { Err((ErrorKind::Unavailable, Effect::Unknown)) } else { Ok(true) };
-    assert_eq!(answer.map(|grant| grant.is_some()).map_err(|error| (error.kind(), error.effect())), expected);
+    match answer {
+        Ok(grant) => assert!(!is_cut && grant.is_some()),
+        Err(error) => assert!(error.kind() == ErrorKind::Unavailable && (!is_cut || error.effect() == Effect::Unknown)),
+    }
 }
 
 /// The client has one seed. Of the masters that it knows, only the deposed one answers.

@@ -19,7 +19,7 @@ use crate::connection::transport::failovers;
 use crate::error::Failure;
 use crate::wire::address::Address;
 
-/// A request waits for the catch-up for a tenth of its timeout.
+/// In a slow cluster, a request waits for the catch-up for a tenth of its timeout.
 const HEAD_STARTS_PER_TIMEOUT: u32 = 10;
 
 /// What one node has answered.
@@ -30,7 +30,7 @@ struct Vote {
 }
 
 impl Cluster {
-    /// Sends `request` after the catch-up, or beside it if that is slow. So a slow cluster costs one round trip, and
+    /// Sends `request` after the catch-up, or beside it if the cluster is slow. That then costs one round trip, and
     /// not two. The caller must then check that the node which has answered is still the master.
     pub(super) async fn with_catch_up<T>(
         &self,
@@ -39,6 +39,11 @@ impl Cluster {
         let mut catching_up = pin!(self.catch_up());
         if let Ok(caught_up) = timeout(self.options.request_limit / HEAD_STARTS_PER_TIMEOUT, &mut catching_up).await {
             caught_up?;
+            return request.await;
+        }
+        // In a quick cluster, a long catch-up has probably found a failover, so the request would go to the old master.
+        if self.grown_timeout().is_none() {
+            catching_up.await?;
             return request.await;
         }
         let (answer, caught_up) = join(request, catching_up).await;
