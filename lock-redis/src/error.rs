@@ -8,8 +8,10 @@ use std::time::Duration;
 use lock_core::{Advice, Effect, Error, ErrorKind, Login, Remedy};
 use redis::RedisError;
 
-pub(crate) use self::reply::{UNKNOWN_HASH, blames_server, is_about_key, is_acceptable, is_in_script, server_code};
-use self::reply::{diagnose_code, is_unknown_command, may_be_applied};
+pub(crate) use self::reply::{
+    REPLICA_ADVICE, UNKNOWN_HASH, blames_server, is_about_key, is_acceptable, is_in_script, server_code,
+};
+use self::reply::{diagnose_code, is_proxy_outage, is_unknown_command, may_be_applied};
 
 /// Why a request failed, and at which server. The operation that sent the request is added later, by [`explain`].
 #[derive(Clone, Debug)]
@@ -160,6 +162,12 @@ impl Failure {
     pub(crate) fn is_command_missing(&self) -> bool {
         let Some(message) = self.refusal().filter(|_| !self.unsent) else { return false };
         self.is_server_code("NOPERM") || is_unknown_command(message) || self.diagnose().kind == ErrorKind::Backend
+    }
+
+    /// Whether a proxy cannot reach the server for this request. Its other shards may work.
+    pub(crate) fn is_shard_down(&self) -> bool {
+        let Cause::Redis(error) = &self.cause else { return false };
+        !self.unsent && server_code(error).is_some_and(|code| is_proxy_outage(code, error.detail().unwrap_or_default()))
     }
 
     /// Whether the connection was closed, now or before.

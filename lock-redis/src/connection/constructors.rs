@@ -49,8 +49,9 @@ impl Connection {
     ///
     /// # Errors
     ///
-    /// `InvalidInput` for a URL of another form, `Unavailable` if the server cannot be reached, `Rejected` if the
-    /// server refuses the credentials, `Unsupported` if the server is too old, or is Garnet or Kvrocks.
+    /// `InvalidInput` for a URL of another form, `Unavailable` if the server cannot be reached or is a replica that
+    /// accepts writes, `Rejected` if the server refuses the credentials, `Unsupported` if the server is too old, or is
+    /// Garnet or Kvrocks.
     ///
     /// # Cancel safety
     ///

@@ -148,18 +148,19 @@ impl Transport {
         Box::pin(async move { if let Some(pubsub) = &self.pubsub { pubsub.ensure_open().await } else { Ok(()) } })
     }
 
-    /// Refuses an unsupported server that names itself. With INFO, also checks the version and the eviction policy.
+    /// Refuses an unsupported server that names itself. With INFO, also checks its version, role and eviction policy.
     pub(crate) fn check_server(&self) -> BoxFuture<'_, lock_core::Result<()>> {
         Box::pin(async move {
             let info = match self.command::<String>(&redis::cmd("INFO")).await {
                 Ok(info) => info,
-                Err(failure) if failure.is_command_missing() => {
+                Err(failure) if failure.is_command_missing() || failure.is_shard_down() => {
                     tracing::debug!(error = ?failure, "INFO is not available; the server's version is not checked");
                     return self.check_hello().await;
                 }
                 Err(failure) => return Err(explain(&failure, "redis", CONNECT)),
             };
             let version = info::check_version(&info, &self.server())?;
+            info::refuse_writable_replica(&info, &self.server())?;
             self.version.get_or_init(|| version);
             if let Some(cluster) = self.cluster() {
                 cluster.set_sharded(version >= info::SHARDED);

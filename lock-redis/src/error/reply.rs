@@ -7,13 +7,13 @@ use redis::RedisError;
 /// The code with which `reentrant/acquire.lua` refuses a hash that has no known format of a lock.
 pub(crate) const UNKNOWN_HASH: &str = "UNKNOWNHASH";
 
+pub(crate) const REPLICA_ADVICE: &str = "it is a replica, so connect to the master, and if a redis:// URL leads to \
+                                         servers under Sentinel, connect through the sentinels (redis-sentinel:// for \
+                                         lock-any and hasp)";
+
 /// The kind and the advice for an error reply, by its first word.
 pub(super) fn diagnose_code(code: &str, detail: &str) -> (ErrorKind, Advice) {
-    const REPLICA: (ErrorKind, &str) = (
-        ErrorKind::Unavailable,
-        "it is a replica, so connect to the master, and if a redis:// URL leads to servers under Sentinel, connect \
-         through the sentinels (redis-sentinel:// for lock-any and hasp)",
-    );
+    const REPLICA: (ErrorKind, &str) = (ErrorKind::Unavailable, REPLICA_ADVICE);
     const RECONFIGURED: (ErrorKind, &str) =
         (ErrorKind::Unavailable, "the cluster is down or being reconfigured, so try again");
     /// How a cluster refuses a command inside a script.
@@ -88,7 +88,7 @@ pub(super) fn diagnose_code(code: &str, detail: &str) -> (ErrorKind, Advice) {
 }
 
 /// Whether Envoy says that it has no server, or has got no answer from it.
-fn is_proxy_outage(code: &str, detail: &str) -> bool {
+pub(super) fn is_proxy_outage(code: &str, detail: &str) -> bool {
     // If SELECT fails during a login, the redis crate replaces the first word with `ERR`.
     matches!((code, detail), ("upstream", _) | ("ERR", "failure") | ("no" | "ERR", "upstream host"))
 }

@@ -3,7 +3,7 @@
 use lock_core::{Effect, Error, ErrorKind, Result};
 use redis::{FromRedisValue, Value};
 
-use crate::error::CONNECT;
+use crate::error::{CONNECT, REPLICA_ADVICE};
 
 /// The oldest Redis version that this crate supports.
 const MIN_VERSION: (u32, u32) = (6, 0);
@@ -34,6 +34,17 @@ pub(crate) fn check_version(info: &str, server: &str) -> Result<(u32, u32)> {
         return Ok(version_pair);
     }
     Err(unsupported(format!("{server} is Redis {version}, and 6.0 or newer is needed"), "upgrade it"))
+}
+
+/// Fails if the server is a replica with `replica-read-only no`. Any other replica refuses a lock by itself.
+pub(crate) fn refuse_writable_replica(info: &str, server: &str) -> Result<()> {
+    let is_replica = field(info, "role") == Some("slave");
+    let accepts_writes = field(info, "slave_read_only") == Some("0");
+    if !(is_replica && accepts_writes) {
+        return Ok(());
+    }
+    let problem = format!("{server} has replica-read-only no, and would grant locks that its master does not know");
+    Err(Error::new(ErrorKind::Unavailable, Effect::None, "redis", CONNECT, problem).with_advice(REPLICA_ADVICE))
 }
 
 /// Fails if the reply to HELLO names a server that is not supported.

@@ -168,12 +168,18 @@ async fn a_replica_reports_no_hold_as_lost_and_the_new_master_continues_the_grou
 #[tokio::test]
 async fn a_replica_is_refused_at_connect() {
     let pair = Pair::new().await;
-    for error in [
-        token_at(&pair.replica.url()).await.map(drop).unwrap_err(),
-        reentrant_at(&pair.replica.url()).await.map(drop).unwrap_err(),
-    ] {
-        assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, lock_core::Effect::None));
-        assert!(error.to_string().contains("it is a replica, so connect to the master"), "{error}");
+    for read_only in ["yes", "no"] {
+        for server in [&pair.master, &pair.replica] {
+            server.command::<()>(&["CONFIG", "SET", "replica-read-only", read_only]).unwrap();
+        }
+        for error in [
+            token_at(&pair.replica.url()).await.map(drop).unwrap_err(),
+            reentrant_at(&pair.replica.url()).await.map(drop).unwrap_err(),
+        ] {
+            assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, lock_core::Effect::None));
+            assert!(error.to_string().contains("it is a replica, so connect to the master"), "{error}");
+        }
+        token_at(&pair.master.url()).await.unwrap();
     }
 }
 

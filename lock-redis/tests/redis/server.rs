@@ -102,6 +102,24 @@ async fn an_outage_behind_envoy_is_reported_by_a_login_a_pipeline_and_a_manager(
     }
 }
 
+/// `INFO` and the test of a channel always reach the same shard.
+#[tokio::test]
+async fn a_failed_shard_behind_envoy_does_not_keep_a_client_from_the_others() {
+    for outage in ["-upstream failure\r\n", "-no upstream host\r\n"] {
+        let answers = [
+            ("HELLO", HELLO),
+            ("INFO", outage),
+            ("PUBLISH", outage),
+            ("SUBSCRIBE", "-ERR unknown command 'SUBSCRIBE'\r\n"),
+            ("UNSUBSCRIBE", "-ERR unknown command 'UNSUBSCRIBE'\r\n"),
+        ];
+        let url = format!("redis://{}", responder(&answers).await);
+        Connection::connect_with(&url, long_limit()).await.unwrap();
+        let quick = Connection::connect_with(&url, long_limit().with_quick_start(true)).await.unwrap();
+        Token::from_connection(quick, TokenOptions::new()).await.unwrap();
+    }
+}
+
 #[tokio::test]
 async fn redis_6_0_has_only_exclusive_locks() {
     let syntax = "-ERR Error running script (call to f_1): @user_script:9: ERR syntax error\r\n";
