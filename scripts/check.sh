@@ -9,6 +9,7 @@ check() {
     step "unused dependencies" unused_dependencies
     step "crates in a user's build" crates_of_users
     step "features bring nothing else" features_bring_nothing_else
+    step "only MySQL brings rsa" only_mysql_brings_rsa
     install_cargo_deny
     # Not `advisories`: they need the network, and change without a commit. Use `cargo deny check advisories`.
     step "licences, bans, sources" cargo deny --workspace --all-features --log-level warn check licenses bans sources

@@ -84,6 +84,21 @@ features_bring_nothing_else() {
     ! grep -E '^(aws-lc-rs|ring) ' <<<"$crates"
 }
 
+# `cargo audit` reads the lock file, which can have crates that are never built: `lock-mysql?/tls` would add all of its.
+only_mysql_brings_rsa() (
+    local project=$PWD folder
+    folder=$(mktemp --directory)
+    trap 'rm -rf "$folder"' EXIT
+    cd "$folder" || exit 1
+    cp "$project/Cargo.lock" .
+    cat >Cargo.toml <<MANIFEST
+package = { name = "user", edition = "2024" }
+lib.path = "lib.rs"
+dependencies.lock-any = { path = "$project/lock-any", features = ["etcd", "postgres", "redis", "tls"] }
+MANIFEST
+    cargo update --quiet --workspace --offline && ! grep --line-regexp 'name = "rsa"' Cargo.lock
+)
+
 # Fails if the code of a crate never names one of its dependencies, or if no crate has a dependency of the workspace. A
 # dependency that only enables a feature is named with `use NAME as _;`.
 unused_dependencies() {
