@@ -40,9 +40,9 @@ pub(crate) struct AcquireOptions {
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = TtlParser)]
     ttl: Ttl,
     /// Wait at most this long for the lock, then exit with 75. By default, wait until the lock is free, even if the
-    /// store is down for up to 3 minutes. Behind a holder that hangs, a waiter on PostgreSQL, Redis or Redlock may
-    /// disconnect and poll, and such waiters get the lock in any order. Readers, permits, standbys and waiters with
-    /// ?strategy=fair stay connected.
+    /// store is down for up to 3 minutes. Behind a holder that hangs, a waiter on PostgreSQL, MySQL, Redis or
+    /// Redlock may disconnect and poll, and such waiters get the lock in any order. Readers, permits, standbys and
+    /// waiters with ?strategy=fair stay connected.
     #[arg(long, value_name = "DURATION", value_parser = duration::parse, conflicts_with = "no_wait")]
     wait: Option<Duration>,
     /// Like --wait, but a number without a unit means seconds, as in flock.

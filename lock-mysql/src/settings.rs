@@ -26,7 +26,8 @@ const SESSION: &str = "\
 /// Each row has a name and a value. A server leaves out the names that it does not know.
 const VARIABLES: &str = "\
     SHOW VARIABLES WHERE Variable_name IN ('version', 'read_only', 'innodb_read_only', 'log_bin', 'binlog_format',
-        'sync_binlog', 'innodb_flush_log_at_trx_commit', 'wsrep_on', 'group_replication_single_primary_mode');
+        'sync_binlog', 'innodb_flush_log_at_trx_commit', 'wsrep_on', 'group_replication_single_primary_mode',
+        'gtid_slave_pos');
     SHOW GLOBAL STATUS WHERE Variable_name IN ('Slaves_running', 'Slave_heartbeat_period',
         'Rpl_semi_sync_master_status', 'Rpl_semi_sync_source_status')";
 
@@ -107,6 +108,14 @@ impl Settings {
         self.get(name).is_some_and(|value| value != "OFF")
     }
 
+    /// Whether a MariaDB shows any user that it has followed a source. Both signs stay when the source is removed.
+    fn has_had_source(&self) -> bool {
+        let has_applied_changes = self.get("gtid_slave_pos").is_some_and(|position| !position.is_empty());
+        // This shows only a source without a name.
+        let has_heartbeat = self.get("Slave_heartbeat_period").is_some_and(|period| period != "0.000");
+        has_applied_changes || has_heartbeat
+    }
+
     /// What may let two clients hold a lock, although the locks accept the server.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let lossy = self.lossy_setting().map(|setting| {
@@ -171,7 +180,7 @@ impl Settings {
             "its engine is not InnoDB"
         } else if !has("`name` varbinary(512) ") {
             "`name` is not VARBINARY(512), so different keys may count as equal"
-        } else if !has("PRIMARY KEY (`name`)") || has("UNIQUE KEY") {
+        } else if !has("PRIMARY KEY (`name`)") || definition.lines().any(lets_names_collide) {
             "`name` is not its only unique key"
         } else if has("AUTO_INCREMENT") {
             "a column with AUTO_INCREMENT would replace the fencing token in the reply"
@@ -180,6 +189,18 @@ impl Settings {
         };
         refuse(Rejected, &format!("has a table of the locks that is unsafe: {flaw}"), ADVICE)
     }
+}
+
+/// Whether this line of `CREATE TABLE` is a unique key that two different locks can violate. One with the whole `name`
+/// is harmless, so a later version can add it.
+fn lets_names_collide(line: &str) -> bool {
+    if !line.contains("UNIQUE KEY") {
+        return false;
+    }
+    let Some((_, rest)) = line.split_once('(') else { return true };
+    let Some((columns, _)) = rest.split_once(')') else { return true };
+    let has_prefix_or_expression = columns.contains('(');
+    has_prefix_or_expression || !columns.split(',').any(|column| column == "`name`")
 }
 
 /// Asks the server whether it has a source. That needs a permission, without which only MariaDB tells a little.
@@ -199,12 +220,11 @@ async fn role(connection: &mut MySqlConnection, settings: &Settings) -> Result<R
         Ok(sources) if sources.iter().all(is_stopped) => Ok(Role::StoppedReplica),
         Ok(_) => Ok(Role::Replica),
         Err(failure) if failure.is_broken() => Err(failure),
-        Err(_refused) => Ok(match (running_sources, settings.get("Slave_heartbeat_period")) {
-            (None, _) => Role::Hidden,
-            (Some("0"), None | Some("0.000")) => Role::Primary,
-            // This value stays until a restart, even if the source is removed.
-            (Some("0"), Some(_)) => Role::StoppedReplica,
-            (Some(_), _) => Role::Replica,
+        Err(_refused) => Ok(match running_sources {
+            None => Role::Hidden,
+            Some("0") if settings.has_had_source() => Role::StoppedReplica,
+            Some("0") => Role::Primary,
+            Some(_) => Role::Replica,
         }),
     }
 }

@@ -97,6 +97,7 @@ fn the_doctor_reports_durability_replication_and_a_refused_server() {
 
     server.query("SET GLOBAL innodb_flush_log_at_trx_commit = 1, GLOBAL binlog_format = 'STATEMENT'").unwrap();
     assert_eq!(report(&["topology"]), (1, "danger refused".to_owned()));
+    assert!(run(&server.url(), "doctor --json").output.contains("another server grants it"));
 }
 
 #[test]

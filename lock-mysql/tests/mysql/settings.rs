@@ -77,11 +77,26 @@ async fn a_table_with_another_definition_is_refused() {
         ("DROP PRIMARY KEY", "only unique key"),
         ("DROP PRIMARY KEY, ADD PRIMARY KEY (name, claim)", "only unique key"),
         ("ADD UNIQUE (token)", "only unique key"),
+        ("ADD UNIQUE `name` (token)", "only unique key"),
+        ("ADD UNIQUE (token, name(10))", "only unique key"),
         ("ADD id BIGINT AUTO_INCREMENT, ADD KEY (id)", "AUTO_INCREMENT"),
     ] {
         server.query(&format!("DROP TABLE hasp_lease; {definition} ALTER TABLE hasp_lease {change}")).unwrap();
         assert_error(&refusal(&server.url()).await, Rejected, flaw);
     }
+}
+
+/// A later version needs such a key for fenced transactions, beside clients of this one.
+#[tokio::test]
+async fn a_unique_key_with_the_whole_name_is_accepted() {
+    let server = MySqlServer::start().unwrap();
+    let earlier = connect(&server.url()).await;
+    server.query("ALTER TABLE hasp_lease ADD UNIQUE fence (token, name)").unwrap();
+    let later = connect(&server.url()).await;
+    let grant = acquire(&later, &claim("a")).await;
+    assert!(earlier.try_acquire(&claim("a")).await.unwrap().is_none());
+    later.release(&grant).await.unwrap();
+    assert!(acquire(&earlier, &claim("a")).await.fencing_token > grant.fencing_token);
 }
 
 #[tokio::test]
@@ -129,27 +144,34 @@ async fn a_server_that_becomes_read_only_serves_no_call_of_any_user() {
     }
 }
 
-#[tokio::test]
-async fn a_replica_gets_the_locks_and_serves_them_only_after_its_promotion() {
-    let start = |id| MySqlServer::builder().config("log_bin", "binlog").config("server_id", id).start().unwrap();
-    let primary = start("1");
-    let replica = start("2");
-    primary.query("SET GLOBAL binlog_format = 'STATEMENT'").unwrap();
-    assert_error(&refusal(&primary.url()).await, Rejected, "binlog_format=STATEMENT");
-    primary.query("SET GLOBAL binlog_format = 'MIXED'").unwrap();
+fn start_with_id(id: &str) -> MySqlServer {
+    MySqlServer::builder().config("log_bin", "binlog").config("server_id", id).start().unwrap()
+}
 
+/// The statements with which a server follows `primary` from now on.
+fn follow(primary: &MySqlServer) -> String {
     let change = if primary.is_mariadb() { "CHANGE MASTER TO MASTER_" } else { "CHANGE REPLICATION SOURCE TO SOURCE_" };
     // The name and the size of the last file.
     let position: Vec<_> = primary.query("SHOW BINARY LOGS").unwrap().pop().unwrap().into_iter().flatten().collect();
     let (_, prefix) = change.rsplit_once(' ').unwrap();
-    let follow = format!(
-        "SET GLOBAL read_only = 1; {change}HOST = '127.0.0.1', {prefix}PORT = {}, {prefix}USER = 'root',
-         {prefix}SSL = 0, {prefix}LOG_FILE = '{}', {prefix}LOG_POS = {}; START REPLICA",
+    format!(
+        "{change}HOST = '127.0.0.1', {prefix}PORT = {}, {prefix}USER = 'root', {prefix}SSL = 0,
+         {prefix}LOG_FILE = '{}', {prefix}LOG_POS = {}; START REPLICA",
         primary.addr().port(),
         position[0],
         position[1]
-    );
-    replica.query(&follow).unwrap();
+    )
+}
+
+#[tokio::test]
+async fn a_replica_gets_the_locks_and_serves_them_only_after_its_promotion() {
+    let primary = start_with_id("1");
+    let replica = start_with_id("2");
+    primary.query("SET GLOBAL binlog_format = 'STATEMENT'").unwrap();
+    assert_error(&refusal(&primary.url()).await, Rejected, "binlog_format=STATEMENT");
+    primary.query("SET GLOBAL binlog_format = 'MIXED'").unwrap();
+
+    replica.query(&format!("SET GLOBAL read_only = 1; {}", follow(&primary))).unwrap();
     let grant = acquire(&connect(&primary.url()).await, &claim("a")).await;
     block_until("the replica has the lock", || replica.query("SELECT 1 FROM hasp_lease").is_ok_and(|r| r.len() == 1));
 
@@ -171,6 +193,20 @@ async fn a_replica_gets_the_locks_and_serves_them_only_after_its_promotion() {
     let promoted = connect(&replica.url()).await;
     assert!(promoted.try_acquire(&claim("a")).await.unwrap().is_none());
     assert_eq!(renew(&promoted, &grant).await.unwrap().ttl, LONG);
+}
+
+#[tokio::test]
+async fn a_stopped_replica_with_a_named_source_is_not_taken_for_a_primary() {
+    let primary = start_with_id("1");
+    let replica = start_with_id("2");
+    let with_name = if replica.is_mariadb() { "SET default_master_connection = 'main';" } else { "" };
+    replica.query(&format!("{with_name} {}", follow(&primary))).unwrap();
+    acquire(&connect(&primary.url()).await, &claim("a")).await;
+    block_until("the replica has the lock", || replica.query("SELECT 1 FROM hasp_lease").is_ok_and(|r| r.len() == 1));
+    replica.query(&format!("{with_name} STOP REPLICA")).unwrap();
+
+    let role = cli::settings(&new_user(&replica, "ALL"), &options()).await.unwrap().role();
+    assert_eq!(role, if replica.is_mariadb() { Role::StoppedReplica } else { Role::Hidden });
 }
 
 #[tokio::test]
