@@ -49,8 +49,8 @@ prepare_stores() {
     local chosen own stores store needs problem
     chosen=$(chosen_stores "$@")
     is_among "$1" sweep bench || refuse_outside_lab "$@"
-    # `bench` uses MySQL only if it is named.
-    if [ "$1" != sweep ] && [[ $* != bench*mysql* ]]; then chosen=$(stores_in_lab "$chosen"); fi
+    # These two use MySQL only if it is named.
+    if [[ $* != @(bench|sweep)*mysql* ]]; then chosen=$(stores_in_lab "$chosen"); fi
     # The tables of faults have a column for every store.
     if [ "$1" = faults ] && [ -n "$(values_of --docs "$@")" ] && ! is_among --peers "$@"; then
         chosen+=$'\n'kubernetes

@@ -38,7 +38,7 @@ use crate::servers::runtime;
 /// The commands start private servers on free ports, and stop them at the end. They use a server
 /// that is already running only if you name it with --servers. To use other programs than the installed ones, set
 /// HASP_REDIS_SERVER, HASP_ETCD, HASP_ZOOKEEPER_CLASSPATH, HASP_MYSQLD or HASP_KUBE_APISERVER. Kubernetes takes part
-/// only if --stores or --strategy names it. MySQL takes part only in `sweep`, and in `bench` if it is named.
+/// only if --stores or --strategy names it. MySQL takes part only in `sweep` and `bench`, and only if it is named.
 #[derive(Debug, Parser)]
 #[command(name = "lock-bench", version, after_help = EXIT_CODES, term_width = 100)]
 #[command(disable_help_flag = true)]

@@ -78,7 +78,7 @@ pub(crate) fn refuse_outside_lab(matches: &ArgMatches) -> Result<(), Misuse> {
     }
 }
 
-fn is_outside_lab(name: &str) -> bool {
+pub(crate) fn is_outside_lab(name: &str) -> bool {
     ours::OUTSIDE_LAB.iter().any(|strategy| strategy.name() == name)
 }
 

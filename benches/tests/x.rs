@@ -168,7 +168,7 @@ fn a_command_builds_the_clients_of_its_strategies() {
 fn only_the_commands_that_use_mysql_need_its_server() {
     let machine = Machine { mysqld: "/dev/null/mysqld", ..Machine::with(&[]) };
     for (command, uses_it) in
-        [("setup", true), ("sweep", true), ("bench", false), ("compare --workload none", false), ("compat", false)]
+        [("setup", true), ("sweep", false), ("bench", false), ("compare --workload none", false), ("compat", false)]
     {
         let Ended { stderr, .. } = machine.x(command);
         assert!(stderr.contains(if uses_it { "HASP_MYSQLD is set" } else { "etcd-server" }), "{command}: {stderr}");

@@ -9,6 +9,7 @@ use lock_lab::sweep::{self, Subject};
 use lock_testkit::sweep::{Case, Sweep as Options};
 
 use crate::exit::Misuse;
+use crate::selection::is_outside_lab;
 
 /// Disturb each message of a strategy in each way, and check that a lock never has two holders.
 ///
@@ -22,7 +23,8 @@ use crate::exit::Misuse;
 /// A failure prints its time line, and the command that repeats it. The exit code is then 1.
 #[derive(Debug, Args)]
 pub(crate) struct Sweep {
-    /// The strategies or mutants, separated by commas [default: all that have a server and promise exclusion].
+    /// The strategies or mutants, separated by commas [default: all that have a server and promise exclusion, except
+    /// mysql].
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     strategy: Vec<String>,
     /// Only this way to connect: direct; for Redis also pool, sentinel, cluster or cluster-unsharded; for PostgreSQL
@@ -96,6 +98,7 @@ impl Sweep {
 
     fn subjects(&self) -> Result<Vec<Subject>, Failure> {
         let mut subjects = if self.strategy.is_empty() { Subject::all() } else { Vec::new() };
+        subjects.retain(|subject| !is_outside_lab(subject.strategy().name()));
         for name in &self.strategy {
             let ways = Subject::of(named::one(name)?);
             if ways.is_empty() {

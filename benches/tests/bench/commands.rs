@@ -156,6 +156,15 @@ fn mysql_is_measured_against_its_raw_statements() {
 }
 
 #[test]
+fn a_sweep_needs_no_mysql_unless_it_is_named() {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_lock-bench"));
+    // Only Redlock has this plot, but each subject starts its servers.
+    command.args(["sweep", "--via", "direct", "--plot", "missing-vote", "--quick"]);
+    let (code, stdout, stderr) = finish(command.env("HASP_MYSQLD", "/nowhere/at-all"));
+    assert!(code == 0 && stdout.contains("redlock via direct"), "{code}: {stdout}{stderr}");
+}
+
+#[test]
 fn a_sweep_that_cannot_go_on_does_not_end_the_others() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_lock-bench"));
     command.args(["sweep", "--strategy", "etcd,redis-token", "--via", "direct", "--plot", "free", "--quick"]);

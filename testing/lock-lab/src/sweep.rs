@@ -59,6 +59,12 @@ impl Subject {
         ways.iter().map(|&(way, start)| Self { strategy, way, start }).collect()
     }
 
+    /// The strategy.
+    #[must_use]
+    pub const fn strategy(&self) -> Strategy {
+        self.strategy
+    }
+
     /// The name of the way to connect.
     #[must_use]
     pub const fn way(&self) -> &'static str {
