@@ -225,7 +225,10 @@ fn not_played(reason: NotPlayable) -> Explanation {
             "Answer `try` with `ok` once the holder's lease has ended. The lease is the driver's last argument, and \
              may differ between clients. If a crashed holder blocks the lock (S52), fix that first."
         }
-        NotPlayable::NO_LEASE | NotPlayable::ENDS_WITH_SESSION => "You cannot with this kind of lock, and need not.",
+        NotPlayable::NO_LEASE => {
+            "You cannot with this kind of lock. If it is a row, check in your code that a release compares the owner."
+        }
+        NotPlayable::ENDS_WITH_SESSION => "You cannot with this kind of lock, and need not.",
         NotPlayable::NO_RELEASE => {
             "If your lock skips its release near the end of its lease, let the driver make that margin a tenth of the \
              lease."

@@ -71,7 +71,11 @@ impl Found {
         const OUTLASTS: &str = "Its locks do not end with the lease that it is given. So some faults have no effect, \
                                 and a lock that is stuck here may end later.";
         const NO_LEASE: &str = "Its locks end with their connection, so it is judged against postgres-advisory. It has \
-                                no lease, so a holder that hangs keeps its lock.";
+                                no lease, so a holder that hangs keeps its lock. If the lock is a row, check in your \
+                                code that a release on a new connection cannot free another holder's lock.";
+        const ENDS_EARLY: &str = "Its lock is free soon after its holder is killed, so it is judged against \
+                                  postgres-advisory. If it does not end with its connection, give it the lease that \
+                                  is the driver's last argument.";
         const REENTERS: &str = "A process that holds the lock gets it again. Unless the lock is re-entrant on purpose, \
                                 all threads and tasks of that process can hold it at once. To prevent this, give each \
                                 acquire a new random owner, or its own connection if the lock ends with it. Return \
@@ -85,6 +89,7 @@ impl Found {
             (self.reenters, REENTERS),
             (self.renews_lost_lock, RENEWS),
             (self.outlasts_its_lease, if self.ends_with_connection { NO_LEASE } else { OUTLASTS }),
+            (self.ends_with_connection && !self.outlasts_its_lease, ENDS_EARLY),
         ];
         all.into_iter().filter_map(|(applies, warning)| applies.then_some(warning)).collect()
     }
@@ -135,5 +140,18 @@ impl Driver {
 
     fn of_store(&self) -> &'static ForDrivers {
         self.store.adapter().drivers.as_ref().expect("only a store that takes drivers can be chosen")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lock_that_is_judged_as_an_advisory_one_always_says_so() {
+        for outlasts_its_lease in [false, true] {
+            let found = Found { ends_with_connection: true, outlasts_its_lease, ..Found::default() };
+            assert!(found.warnings().concat().contains("postgres-advisory"), "{found:?}");
+        }
     }
 }
