@@ -226,11 +226,8 @@ fn permissions<'a>(
             );
             return Ok(Permissions { publish: true, subscribe: false });
         }
-        // The test channel always belongs to the same shard. A release also works if its message is refused.
-        let published =
-            subscribers.map(drop).or_else(|failure| if failure.is_shard_down() { Ok(()) } else { Err(failure) });
-        let lacks_publish = published.as_ref().is_err_and(|failure| !failure.is_server_code("NOPERM"));
-        let publish = permitted(published, backend)?;
+        let lacks_publish = subscribers.as_ref().is_err_and(|failure| !failure.is_server_code("NOPERM"));
+        let publish = permitted(subscribers.map(drop), backend)?;
         if lacks_publish {
             tracing::warn!(name: NO_DANGER, "waiters poll, because this server or proxy does not offer PUBLISH");
         } else if !publish || (connection.has_pushes() && !subscribe) {

@@ -183,7 +183,7 @@ impl Cluster {
     }
 
     async fn command(&self, command: &Cmd, slot: Option<u16>) -> Result<Value, Failure> {
-        let Reply { value, address, sent_at } = self.with_catch_up(self.follow_redirects(command, slot)).await?;
+        let Reply { value, address, sent_at } = self.with_catch_up(slot, self.follow_redirects(command, slot)).await?;
         if slot.is_some_and(|slot| self.is_replaced(&address, slot, sent_at)) {
             return Err(failovers::replaced().at(&address.to_string().into()));
         }

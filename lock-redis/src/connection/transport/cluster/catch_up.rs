@@ -19,7 +19,7 @@ use crate::connection::transport::failovers;
 use crate::error::Failure;
 use crate::wire::address::Address;
 
-/// In a slow cluster, a request waits for the catch-up for a tenth of its timeout.
+/// A request for a slow master waits for the catch-up for a tenth of its timeout.
 const HEAD_STARTS_PER_TIMEOUT: u32 = 10;
 
 /// What one node has answered.
@@ -30,10 +30,11 @@ struct Vote {
 }
 
 impl Cluster {
-    /// Sends `request` after the catch-up, or beside it if the cluster is slow. That then costs one round trip, and
-    /// not two. The caller must then check that the node which has answered is still the master.
+    /// Sends `request` after the catch-up, or beside it if the master of `slot` is slow. So a slow cluster costs one
+    /// round trip, and not two. The caller must then check that the node which has answered is still the master.
     pub(super) async fn with_catch_up<T>(
         &self,
+        slot: Option<u16>,
         request: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {
         let mut catching_up = pin!(self.catch_up());
@@ -41,8 +42,9 @@ impl Cluster {
             caught_up?;
             return request.await;
         }
-        // In a quick cluster, a long catch-up has probably found a failover, so the request would go to the old master.
-        if self.grown_timeout().is_none() {
+        let is_slow = self.known_master(slot).is_some_and(|master| self.topology().is_slow(&master));
+        if !is_slow {
+            // Such a long catch-up has probably found a failover, so the request would go to the old master.
             catching_up.await?;
             return request.await;
         }

@@ -36,6 +36,11 @@ pub(super) struct Topology {
 }
 
 impl Topology {
+    /// Whether the request timeout of `node` has grown.
+    pub(super) fn is_slow(&self, node: &Address) -> bool {
+        self.nodes.get(node).is_some_and(|node| node.requests.limit().grown().is_some())
+    }
+
     pub(super) fn has_master(&self, node: &Address) -> bool {
         self.masters.iter().any(|slots| slots.master == *node)
     }

@@ -201,8 +201,7 @@ impl Cluster {
     /// Whether `master` is slow and not suspected, while other masters are.
     fn may_confirm(&self, master: &Address) -> bool {
         let topology = self.topology();
-        let is_slow = topology.nodes.get(master).is_some_and(|node| node.requests.limit().grown().is_some());
-        is_slow && !topology.suspected.is_empty() && !topology.suspected.contains(master)
+        topology.is_slow(master) && !topology.suspected.is_empty() && !topology.suspected.contains(master)
     }
 
     /// Clears the suspected masters if a slow master reports the known slots. Requests then need not wait for another
