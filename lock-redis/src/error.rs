@@ -9,9 +9,9 @@ use lock_core::{Advice, Effect, Error, ErrorKind, Login, Remedy};
 use redis::RedisError;
 
 pub(crate) use self::reply::{
-    REPLICA_ADVICE, UNKNOWN_HASH, blames_server, is_about_key, is_acceptable, is_in_script, server_code,
+    REPLICA_ADVICE, UNKNOWN_HASH, blames_server, blames_shard, is_about_key, is_acceptable, is_in_script, server_code,
 };
-use self::reply::{diagnose_code, is_proxy_outage, is_unknown_command, may_be_applied};
+use self::reply::{diagnose_code, is_from_proxy, is_unknown_command, may_be_applied};
 
 /// Why a request failed, and at which server. The operation that sent the request is added later, by [`explain`].
 #[derive(Clone, Debug)]
@@ -166,8 +166,7 @@ impl Failure {
 
     /// Whether a proxy cannot reach the server for this request. Its other shards may work.
     pub(crate) fn is_shard_down(&self) -> bool {
-        let Cause::Redis(error) = &self.cause else { return false };
-        !self.unsent && server_code(error).is_some_and(|code| is_proxy_outage(code, error.detail().unwrap_or_default()))
+        !self.unsent && matches!(&self.cause, Cause::Redis(error) if is_from_proxy(error))
     }
 
     /// Whether the connection was closed, now or before.

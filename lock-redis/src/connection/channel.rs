@@ -14,7 +14,7 @@ use lock_core::{ErrorKind, Release, Result};
 
 use crate::connection::Connection;
 use crate::connection::transport::permit::Needs;
-use crate::error::{CONNECT, Failure, explain};
+use crate::error::{CONNECT, Failure, blames_shard, explain};
 use crate::wire::pubsub_command::PubSubCommand;
 use crate::wire::release_code::{MESSAGE_REFUSED, NOT_HELD};
 
@@ -38,15 +38,26 @@ impl Channel {
         channel_of: &(dyn Fn(&str) -> String + Sync),
         backend: &str,
     ) -> Result<Self> {
+        /// A proxy does not say which shard has a name. So many names almost always reach a second one.
+        const OTHER_NAMES: u32 = 8;
+
+        let other_channel = |number| channel_of(&format!("probe-{number}"));
         // The usual name is tried first, because the user's ACL may list exactly that name.
-        match (Self::probe_on(connection, &channel_of("probe"), backend).await, connection.cluster()) {
-            (Err(error), Some(cluster)) if error.kind() == ErrorKind::Unavailable => {
-                cluster.find_answering().await;
-                let sample = connection.choose_for_test(|number| channel_of(&format!("probe-{number}")), String::clone);
-                Self::probe_on(connection, &sample, backend).await
-            }
-            (probed, _) => probed,
+        let mut probed = Self::probe_on(connection, &channel_of("probe"), backend).await;
+        if let Some(cluster) = connection.cluster()
+            && probed.as_ref().is_err_and(|error| error.kind() == ErrorKind::Unavailable)
+        {
+            cluster.find_answering().await;
+            let sample = connection.choose_for_test(other_channel, String::clone);
+            return Self::probe_on(connection, &sample, backend).await;
         }
+        for number in 0..OTHER_NAMES {
+            if !probed.as_ref().is_err_and(blames_shard) {
+                break;
+            }
+            probed = Self::probe_on(connection, &other_channel(number), backend).await;
+        }
+        probed
     }
 
     async fn probe_on(connection: &Connection, sample: &str, backend: &str) -> Result<Self> {

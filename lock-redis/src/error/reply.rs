@@ -88,9 +88,19 @@ pub(super) fn diagnose_code(code: &str, detail: &str) -> (ErrorKind, Advice) {
 }
 
 /// Whether Envoy says that it has no server, or has got no answer from it.
-pub(super) fn is_proxy_outage(code: &str, detail: &str) -> bool {
+fn is_proxy_outage(code: &str, detail: &str) -> bool {
     // If SELECT fails during a login, the redis crate replaces the first word with `ERR`.
     matches!((code, detail), ("upstream", _) | ("ERR", "failure") | ("no" | "ERR", "upstream host"))
+}
+
+/// Whether `error` is such a reply.
+pub(super) fn is_from_proxy(error: &RedisError) -> bool {
+    server_code(error).is_some_and(|code| is_proxy_outage(code, error.detail().unwrap_or_default()))
+}
+
+/// Whether a proxy has failed to reach the server for one request. Its other shards may work.
+pub(crate) fn blames_shard(error: &Error) -> bool {
+    std::error::Error::source(error).and_then(|source| source.downcast_ref::<RedisError>()).is_some_and(is_from_proxy)
 }
 
 /// Whether the request may be applied although it got this error reply. Envoy sends `upstream failure` if its timeout

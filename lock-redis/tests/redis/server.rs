@@ -16,7 +16,8 @@ use tracing::Level;
 use crate::fixture::{LONG, long_limit, manager, millis, pool, reentrant_at, token_at};
 use crate::log::Log;
 
-/// Simulates a server. It answers each command with the text from `script`, and with `+OK` if there is none.
+/// Simulates a server. It answers each command with the text from `script`, and with `+OK` if there is none. An entry
+/// may also name the command's first argument.
 pub(crate) async fn responder(script: &[(&'static str, &str)]) -> SocketAddr {
     let script: Arc<HashMap<_, _>> =
         Arc::new(script.iter().map(|(command, answer)| (*command, (*answer).to_owned())).collect());
@@ -41,7 +42,9 @@ async fn answer(stream: TcpStream, script: Arc<HashMap<&'static str, String>>) -
             word.truncate(word.len() - 2);
             words.push(String::from_utf8_lossy(&word).into_owned());
         }
-        let answer = script.get(&*words[0].to_uppercase()).map_or("+OK\r\n", String::as_str);
+        let command = words[0].to_uppercase();
+        let exact = words.get(1).and_then(|argument| script.get(&*format!("{command} {argument}")));
+        let answer = exact.or_else(|| script.get(&*command)).map_or("+OK\r\n", String::as_str);
         stream.write_all(answer.as_bytes()).await.ok()?;
     }
 }
@@ -102,21 +105,26 @@ async fn an_outage_behind_envoy_is_reported_by_a_login_a_pipeline_and_a_manager(
     }
 }
 
-/// `INFO` and the test of a channel always reach the same shard.
+/// `INFO` and the usual test channel always reach the same shards.
 #[tokio::test]
-async fn a_failed_shard_behind_envoy_does_not_keep_a_client_from_the_others() {
+async fn a_client_connects_through_envoy_unless_all_shards_have_failed() {
     for outage in ["-upstream failure\r\n", "-no upstream host\r\n"] {
-        let answers = [
-            ("HELLO", HELLO),
-            ("INFO", outage),
-            ("PUBLISH", outage),
-            ("SUBSCRIBE", "-ERR unknown command 'SUBSCRIBE'\r\n"),
-            ("UNSUBSCRIBE", "-ERR unknown command 'UNSUBSCRIBE'\r\n"),
-        ];
-        let url = format!("redis://{}", responder(&answers).await);
-        Connection::connect_with(&url, long_limit()).await.unwrap();
-        let quick = Connection::connect_with(&url, long_limit().with_quick_start(true)).await.unwrap();
-        Token::from_connection(quick, TokenOptions::new()).await.unwrap();
+        for (other_shards, expected) in [(":0\r\n", Ok(())), (outage, Err(ErrorKind::Unavailable))] {
+            let answers = [
+                ("HELLO", HELLO),
+                ("INFO", outage),
+                ("PUBLISH hasp-released:{hasp:probe}", outage),
+                ("PUBLISH hasp-released:{hasp:probe-0}", outage),
+                ("PUBLISH", other_shards),
+                ("SUBSCRIBE", "-ERR unknown command 'SUBSCRIBE'\r\n"),
+                ("UNSUBSCRIBE", "-ERR unknown command 'UNSUBSCRIBE'\r\n"),
+            ];
+            let url = format!("redis://{}", responder(&answers).await);
+            Connection::connect_with(&url, long_limit()).await.unwrap();
+            let quick = Connection::connect_with(&url, long_limit().with_quick_start(true)).await.unwrap();
+            let token = Token::from_connection(quick, TokenOptions::new()).await;
+            assert_eq!(token.map(drop).map_err(|error| error.kind()), expected, "{outage}");
+        }
     }
 }
 
