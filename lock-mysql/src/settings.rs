@@ -124,11 +124,11 @@ impl Settings {
         let role = match self.role {
             Role::StoppedReplica => Some(
                 "may be a replica that has stopped, whose source grants the same locks; if it is the primary, run \
-                 RESET REPLICA ALL, and on MariaDB give this user REPLICA MONITOR",
+                 RESET REPLICA ALL",
             ),
             Role::Hidden => Some(
                 "does not tell this user whether it is a replica, whose source would grant the same locks; run \
-                 GRANT REPLICATION CLIENT ON *.* TO this user",
+                 GRANT REPLICATION CLIENT ON *.* TO this user, or on MariaDB GRANT REPLICA MONITOR",
             ),
             Role::Primary | Role::Replica => None,
         };
@@ -221,9 +221,8 @@ async fn role(connection: &mut MySqlConnection, settings: &Settings) -> Result<R
         Ok(_) => Ok(Role::Replica),
         Err(failure) if failure.is_broken() => Err(failure),
         Err(_refused) => Ok(match running_sources {
-            None => Role::Hidden,
-            Some("0") if settings.has_had_source() => Role::StoppedReplica,
-            Some("0") => Role::Primary,
+            Some("0") if !settings.has_had_source() => Role::Primary,
+            None | Some("0") => Role::Hidden,
             Some(_) => Role::Replica,
         }),
     }

@@ -41,10 +41,10 @@ fn topology(settings: &Settings) -> Finding {
     match settings.role() {
         Role::Primary => Finding::ok(CHECK, "primary", "while it is down, no lock can be acquired or renewed"),
         Role::Hidden => Finding::unchecked(CHECK, "this user cannot see whether the server is a writable replica")
-            .fix("give the user REPLICATION CLIENT, and set read_only on all replicas"),
+            .fix("give the user REPLICATION CLIENT, or on MariaDB REPLICA MONITOR, and set read_only on all replicas"),
         _ => Finding::danger(CHECK, "stopped replica", "its source may grant the same locks")
             .unless(EVENT)
-            .fix("if it is the primary, run RESET REPLICA ALL, and on MariaDB give this user REPLICA MONITOR"),
+            .fix("if it is the primary, run RESET REPLICA ALL"),
     }
 }
 

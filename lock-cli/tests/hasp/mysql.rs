@@ -82,7 +82,7 @@ fn the_doctor_reports_durability_replication_and_a_refused_server() {
     let all = ["topology", "persistence", "replication"];
     assert_eq!(report(&all), (0, "ok primary, ok fsync, note asynchronous".to_owned()));
 
-    // Only MariaDB tells every user whether it is a replica.
+    // Only MariaDB tells every user that it has never been a replica.
     server.query("CREATE USER app; GRANT ALL ON hasp.* TO app").unwrap();
     let as_app = || run(&server.url().replace("root@", "app@"), "run --quiet a -- true");
     let ran = as_app();

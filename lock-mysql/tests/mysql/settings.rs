@@ -186,7 +186,7 @@ async fn a_replica_gets_the_locks_and_serves_them_only_after_its_promotion() {
     let role = async |url: &str| cli::settings(url, &options()).await.unwrap().role();
     let unless_hidden = |role| if replica.is_mariadb() { role } else { Role::Hidden };
     assert_eq!(role(&replica.url()).await, Role::StoppedReplica);
-    assert_eq!(role(&ordinary).await, unless_hidden(Role::StoppedReplica));
+    assert_eq!(role(&ordinary).await, Role::Hidden);
     replica.query("RESET REPLICA ALL").unwrap();
     assert_eq!(role(&replica.url()).await, Role::Primary);
     assert_eq!(role(&new_user(&primary, "ALL")).await, unless_hidden(Role::Primary));
@@ -206,7 +206,7 @@ async fn a_stopped_replica_with_a_named_source_is_not_taken_for_a_primary() {
     replica.query(&format!("{with_name} STOP REPLICA")).unwrap();
 
     let role = cli::settings(&new_user(&replica, "ALL"), &options()).await.unwrap().role();
-    assert_eq!(role, if replica.is_mariadb() { Role::StoppedReplica } else { Role::Hidden });
+    assert_eq!(role, Role::Hidden);
 }
 
 #[tokio::test]
