@@ -10,7 +10,7 @@ use futures_util::future::{BoxFuture, Either, join, join3};
 use lock_core::backend::wait::{self, Attempt};
 use lock_core::backend::{Grant, Stop, WakeUp};
 use lock_core::cli::NO_DANGER;
-use lock_core::{ErrorKind, Release, Result};
+use lock_core::{ErrorKind, Moment, Release, Result};
 
 use crate::connection::Connection;
 use crate::connection::transport::permit::Needs;
@@ -38,9 +38,10 @@ impl Channel {
         channel_of: &(dyn Fn(&str) -> String + Sync),
         backend: &str,
     ) -> Result<Self> {
-        /// A proxy does not say which shard has a name. So many names almost always reach a second one.
+        /// A proxy does not say which shard has a name. With this many names, one almost always reaches another shard.
         const OTHER_NAMES: u32 = 8;
 
+        let give_up_at = Moment::now().saturating_add(connection.options().login_timeout());
         let other_channel = |number| channel_of(&format!("probe-{number}"));
         // The usual name is tried first, because the user's ACL may list exactly that name.
         let mut probed = Self::probe_on(connection, &channel_of("probe"), backend).await;
@@ -52,7 +53,7 @@ impl Channel {
             return Self::probe_on(connection, &sample, backend).await;
         }
         for number in 0..OTHER_NAMES {
-            if !probed.as_ref().is_err_and(blames_shard) {
+            if !probed.as_ref().is_err_and(blames_shard) || give_up_at.remaining().is_zero() {
                 break;
             }
             probed = Self::probe_on(connection, &other_channel(number), backend).await;
