@@ -87,10 +87,10 @@ features_bring_nothing_else() {
 # `cargo audit` reads the lock file, which can have crates that are never built: `lock-mysql?/tls` would add all of its.
 only_mysql_brings_rsa() (
     local project=$PWD folder
-    folder=$(mktemp --directory)
+    folder=$(mktemp --directory) || exit 1
     trap 'rm -rf "$folder"' EXIT
     cd "$folder" || exit 1
-    cp "$project/Cargo.lock" .
+    cp "$project/Cargo.lock" . || exit 1
     cat >Cargo.toml <<MANIFEST
 package = { name = "user", edition = "2024" }
 lib.path = "lib.rs"
