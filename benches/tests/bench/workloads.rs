@@ -175,13 +175,14 @@ fn only_the_strategy_with_an_outage_is_played_again_and_twice_at_most() {
 fn a_stuck_key_of_a_naive_lock_does_not_end_the_renewal_workload() {
     let (redis, folder) = (RedisServer::start().unwrap(), tempfile::tempdir().unwrap());
     let proxy = Proxy::start(redis.addr()).unwrap();
-    // The key is set, but never gets its expiry.
-    let lost = proxy.when(Request::command("SETNX").with_part("lease-0")).lose_reply();
+    // The key is set, but never gets its expiry. The same happens to the next three keys that replace it.
+    let names = [0, 1, 2, 3].map(|spares| format!("lease-0{}", "-spare".repeat(spares)));
+    let lost = names.map(|name| proxy.when(Request::command("SETNX").with_part(name)).lose_reply());
 
     let mut run = program(&["bench", "--tiny", "--workload", "renewal", "--strategy", "naive-setnx-expire"]);
     run.args(["--servers", &format!("redis=redis://{}", proxy.addr()), "--out"]).arg(folder.path());
     let (code, stdout, stderr) = finish_silently(&mut run);
 
     assert!(code == 0 && stdout.contains("naive-setnx-expire"), "{code}: {stderr}");
-    assert_eq!(lost.times_seen(), 1);
+    assert_eq!(lost.map(|fault| fault.times_seen()), [1; 4]);
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use lock_core::backend::{Renew, Renewal, async_trait};
-use lock_core::{ErrorKind, Lease, LockGuard, Locks, Options};
+use lock_core::{Error, ErrorKind, Lease, LockGuard, Locks, Options};
 use lock_lab::failure::Failure;
 use lock_memory::Memory;
 use lock_stores::flawed::{Flaw, SharedBackend, with_flaw};
@@ -27,7 +27,7 @@ pub(super) const ROUNDS: usize = 2;
 /// the subject, and all of them run at the same time. A round lasts for whole periods of the renewals.
 pub(super) async fn rounds(run: &Run<'_>, leases: u32) -> Result<Vec<Round>, Failure> {
     /// With more leases than this in a round, the stores would be too busy.
-    const AT_ONCE: u32 = 2_000;
+    const AT_ONCE: u32 = 1_000;
 
     let interval = run.time() * leases.div_ceil(AT_ONCE);
     let start = Instant::now() + interval;
@@ -137,18 +137,19 @@ impl Holding {
 }
 
 /// Acquires the lock `name`, or another in its place, because one late reply leaves a key of `SetnxExpire` that never
-/// expires. Only the last attempt waits, and reports its error.
+/// expires.
 async fn hold_any(locks: &Locks, mut name: String, lease: Lease) -> lock_core::Result<LockGuard> {
-    const SPARE_NAMES: usize = 3;
-    const STUCK_AFTER: Duration = Duration::from_secs(60);
+    const STUCK_AFTER: Duration = Duration::from_secs(2);
+    const GIVE_UP_AFTER: Duration = Duration::from_secs(60);
 
-    for _ in 0..SPARE_NAMES {
-        if let Ok(Some(guard)) = locks.lock(&name)?.with_lease(lease).try_acquire().await {
-            return Ok(guard);
+    let give_up_at = Instant::now() + GIVE_UP_AFTER;
+    let may_be_stuck = |error: &Error| matches!(error.kind(), ErrorKind::TimedOut | ErrorKind::Unavailable);
+    loop {
+        match locks.lock(&name)?.with_lease(lease).acquire_within(STUCK_AFTER).await {
+            Err(error) if may_be_stuck(&error) && Instant::now() < give_up_at => name.push_str("-spare"),
+            result => return result,
         }
-        name.push_str("-spare");
     }
-    locks.lock(&name)?.with_lease(lease).acquire_within(STUCK_AFTER).await
 }
 
 /// Counts the renewals that a store has confirmed. Clones share the count.
