@@ -32,7 +32,7 @@ use crate::workload_table::table_of;
 /// Each workload runs in rounds. In every round, each strategy does a part of the work, and so do the raw commands of
 /// its store, which are its floor. The tables show the median of the rounds, and for ratios also the lowest and the
 /// highest value. Compare only ratios, because absolute figures depend on the machine and its load. All workloads take
-/// 10 to 20 minutes.
+/// about 25 minutes on two cores.
 ///
 /// A missed limit is printed, and changes the exit code only with --check. A lock that breaks although no fault was
 /// injected always makes the command fail, unless its page says that it may break. If a workload fails, the others
