@@ -47,7 +47,7 @@ pub(crate) struct Compare {
     /// For tests: measure almost nothing, with long timeouts.
     #[arg(long, hide = true)]
     tiny: bool,
-    /// Measure every workload at every size, and play all faults: up to 25 minutes.
+    /// Measure every workload at every size, and play all faults: half an hour or more.
     #[arg(long, conflicts_with = "quick")]
     full: bool,
     /// The strategies to compare, separated by commas [default: all].
