@@ -55,6 +55,8 @@ pub(super) fn run(store: &Store) -> Result<u8, Failure> {
     let supervisor = command.process_group(0).spawn().map_err(failed)?;
     drop(inherited);
     release_pipes().map_err(failed)?;
+    // If an inherited child ended before SIGCHLD was blocked, its signal is lost. This one makes up for it.
+    kill(getpid(), Signal::SIGCHLD).map_err(|error| failed(error.into()))?;
     let supervisor = pid_of(supervisor.id());
     Launcher { signals, supervisor, passed_on, is_interrupted: false }.wait().map_err(failed)
 }

@@ -270,12 +270,30 @@ fn a_killed_hasp_takes_the_command_with_it_even_if_sigterm_is_ignored() {
 #[test]
 fn children_that_hasp_did_not_start_leave_no_zombies() {
     let server = RedisServer::start().unwrap();
+    let directory = TempFolder::new("gate").unwrap();
+    let gate_path = directory.path().join("gate");
+    let gate = File::create(&gate_path).unwrap();
+    gate.lock().unwrap();
+    // After `exec`, both `sleep` are children of hasp, as are lost processes in a container. `flock` delays the start
+    // of hasp until the gate opens, and collects no child meanwhile, as a shell would.
     let mut shell = program("sh");
-    // After `exec`, the first `sleep` is a child of hasp, as are lost processes in a container.
-    shell.args(["-c", "sleep 0.5 & echo $!; exec \"$0\" run k -- sleep 1000", HASP]);
-    let mut running = Running::start(shell.env("HASP_STORE", server.url()));
-    let child: u32 = running.line().parse().unwrap();
-    block_until("the child is collected", || !fs::exists(format!("/proc/{child}")).unwrap());
+    let children = "sleep 1000 & echo $!; sleep 1000 & echo $!";
+    shell.arg("-c").arg(format!("{children}; exec flock --no-fork \"$1\" \"$0\" run k -- sleep 1000"));
+    let mut running = Running::start(shell.arg(HASP).arg(&gate_path).env("HASP_STORE", server.url()));
+    let early: u32 = running.line().parse().unwrap();
+    let late: u32 = running.line().parse().unwrap();
+    let is_collected = |child: u32| !fs::exists(format!("/proc/{child}")).unwrap();
+
+    let name = format!("/proc/{}/comm", running.pid());
+    block_until("the shell has become flock", || fs::read_to_string(&name).unwrap() == "flock\n");
+    signal(early, Signal::SIGKILL);
+    block_until("the first child has ended", || !exists(early));
+    assert!(!is_collected(early));
+    gate.unlock().unwrap();
+    block_until("the child that ended before hasp started is collected", || is_collected(early));
+
+    signal(late, Signal::SIGKILL);
+    block_until("the child that ended later is collected", || is_collected(late));
     assert!(running.is_running());
 }
 
