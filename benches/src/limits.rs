@@ -59,7 +59,8 @@ const LIMITS: &[Limit] = &[
     limit(Uncontended, None, "redis-token-blocking", RelativeTo("redis-token", None), AtMost(2.0)),
     limit(Uncontended, None, "redlock", RatioTo("raw-quorum"), AtMost(1.5)).with_goal(1.0),
     limit(Uncontended, None, "etcd", RatioTo("raw-etcd-txns"), AtMost(1.3)).with_goal(1.05),
-    limit(Uncontended, None, "zookeeper", RatioTo("raw-zookeeper-nodes"), AtMost(1.3)),
+    // A pair is three requests, because the claim also lists the queue. The raw pair is two.
+    limit(Uncontended, None, "zookeeper", RatioTo("raw-zookeeper-nodes"), AtMost(1.5)).with_goal(1.3),
     limit(Uncontended, None, "postgres-lease", RatioTo("raw-postgres-rows"), AtMost(1.25)).with_goal(1.15),
     limit(Uncontended, None, "mysql", RatioTo("raw-mysql-rows"), AtMost(1.15)),
     limit(Uncontended, None, "kubernetes", RatioTo("raw-kubernetes-leases"), AtMost(1.2)),
