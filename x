@@ -56,8 +56,7 @@ main() {
         interop) setup_stores "$(stores_in_lab "${STORES[*]}")"; interop "$@" ;;
         compat)
             stores=$(chosen_stores "$@")
-            refuse_outside_lab compat "$@"
-            setup_stores "$(stores_in_lab "${STORES[*]} $stores")" git
+            setup_stores "${STORES[*]} $stores" git
             testing/compat/run.sh "$@"
             ;;
         packages) setup_stores redis protoc git jq; testing/compat/packages.sh "$@"; check_features ;;

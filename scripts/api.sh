@@ -29,7 +29,6 @@ update_api() {
     step "list the public API" list_api
     rm -rf docs/api
     cp -r "$TARGET/api" docs/api
-    step "released API is kept" keeps_released_api
     echo "docs/api and benches/help are up to date. To see what changed: git diff docs/api benches/help"
 }
 
@@ -44,7 +43,5 @@ compare_api() {
 # Writes a listing for each published library, for `hasp`, for this script, and for the metrics.
 list_api() {
     rm -rf "$TARGET/api"
-    "$TARGET/debug/compat-interface" list "$TARGET" "$TARGET/api"
+    "$TARGET/debug/compat-interface" "$TARGET" "$TARGET/api"
 }
-
-keeps_released_api() { "$TARGET/debug/compat-interface" compare testing/compat/released "$TARGET/api"; }

@@ -23,7 +23,6 @@ check() {
     step "each benchmark once" cargo test --quiet --workspace --all-features --bench locks -- --test
     # These are the last steps, because they fail if the compiler is newer than the crate that reads its JSON.
     step "list the public API" list_api
-    step "released API is kept" keeps_released_api
     step "docs/api is up to date" compare_api
 }
 

@@ -1,5 +1,4 @@
-//! What the libraries and the program `hasp` must agree on. A released `hasp` may be built with a later version of this
-//! crate, so these items stay, although they are not meant for other programs.
+//! What the libraries and the program `hasp` must agree on. It may change in any release.
 
 use std::time::Duration;
 

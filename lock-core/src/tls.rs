@@ -1,5 +1,4 @@
-//! The rustls code that Hasp's backends share. A released backend may be built with a later version of this crate, so
-//! these items stay, although they are not meant for other programs.
+//! The rustls code that Hasp's backends share. It may change in any release.
 
 use std::sync::Arc;
 

@@ -1,5 +1,4 @@
-//! What `hasp doctor` needs to examine a server. A released `hasp` may be built with a later version of this crate, so
-//! these items stay, although they are not meant for other programs.
+//! What `lock-any` and `hasp` need to examine a server. It may change in any release.
 
 use lock_core::Result;
 

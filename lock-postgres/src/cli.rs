@@ -1,5 +1,4 @@
-//! What the program `hasp` needs to read an address and to connect as the locks do. A released `hasp` may be built with
-//! a later version of this crate, so these items stay, although they are not meant for other programs.
+//! What `lock-any` and `hasp` need to read an address and to connect as the locks do. It may change in any release.
 
 use std::fmt;
 

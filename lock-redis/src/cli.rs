@@ -1,5 +1,4 @@
-//! Lets the program `hasp` connect in the same way as the locks do. These items are not meant for other programs. They
-//! must stay, because a released `hasp` may be built with a later version of this crate.
+//! What the program `hasp` needs to connect as the locks do. It may change in any release.
 
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, Client, RedisResult};

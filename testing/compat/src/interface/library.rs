@@ -8,7 +8,12 @@ use rustdoc_types::{Attribute, Crate, FORMAT_VERSION, Id, Item, ItemEnum, Struct
 use serde_json::Value;
 
 use crate::output::Result;
-use crate::promise::{AUTO_TRAITS, NEEDS_FEATURE};
+
+/// Ends the line of an item that does not exist without the features of its crate.
+const NEEDS_FEATURE: &str = " // needs a feature";
+
+/// Stands between a type and its auto traits.
+const AUTO_TRAITS: &str = " is auto ";
 
 /// A release of Rust that writes [`FORMAT_VERSION`].
 const RUST: &str = "1.100";

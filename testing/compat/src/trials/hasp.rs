@@ -38,6 +38,7 @@ pub(crate) const STRATEGIES: &[(&str, Url)] = &[
     ("postgres", Servers::postgres),
     ("pgbouncer", Servers::pooler),
     ("pgbouncer-schema", |servers| servers.pooler() + "&schema=tenant&prefix=jobs"),
+    ("mysql", Servers::mysql),
 ];
 
 pub(crate) const TRIALS: &[(&str, Trial)] = &[

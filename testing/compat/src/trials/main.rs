@@ -59,7 +59,7 @@ fn trials(release: Version) -> Vec<Trial> {
             }
         }
     }
-    trials.retain(|trial| release.has_kubernetes() || store_of(trial.name()) != "kubernetes");
+    trials.retain(|trial| release.has_store(store_of(trial.name())));
     trials
 }
 
@@ -71,8 +71,8 @@ fn trials_of_hasp(strategy: &str, first: Version, second: Version) -> Vec<(Strin
     let mut trials = Vec::<(String, HaspTrial)>::new();
     for &(name, trial) in hasp::TRIALS {
         let applies = match store {
-            // Its waiters poll.
-            "local" => both_after_0_1_0 && name != "wakes",
+            // Their waiters poll.
+            "local" | "mysql" => both_after_0_1_0 && name != "wakes",
             // The API server wakes the waiters itself, and does not show them.
             "kubernetes" => name != "wakes",
             _ => true,
@@ -107,7 +107,7 @@ fn store_of(name: &str) -> &str {
     match name.split(['-', ':']).next().unwrap() {
         "redis" | "cluster" | "sentinel" | "redlock" | "naive" => "redis",
         "postgres" | "pgbouncer" => "postgres",
-        store @ ("local" | "etcd" | "zookeeper" | "kubernetes") => store,
+        store @ ("local" | "etcd" | "zookeeper" | "mysql" | "kubernetes") => store,
         _ => panic!("the store of `{name}` is unknown"),
     }
 }

@@ -1,9 +1,12 @@
 use std::sync::OnceLock;
 
 use lock_testkit::{
-    EtcdCluster, KubernetesCluster, PgBouncer, PostgresServer, RedisCluster, RedisNodes, RedisSentinel, RedisServer,
-    TempFolder, ZooKeeperEnsemble,
+    EtcdCluster, KubernetesCluster, MySqlServer, PgBouncer, PostgresServer, RedisCluster, RedisNodes, RedisSentinel,
+    RedisServer, TempFolder, ZooKeeperEnsemble,
 };
+
+use crate::running::Running;
+use crate::version::Version;
 
 /// The servers of all trials. A store starts when the first trial asks for its URL.
 #[derive(Debug, Default)]
@@ -17,6 +20,7 @@ pub(crate) struct Servers {
     zookeeper: OnceLock<ZooKeeperEnsemble>,
     pooler: OnceLock<PgBouncer>,
     postgres: OnceLock<PostgresServer>,
+    mysql: OnceLock<MySqlServer>,
     kubernetes: OnceLock<KubernetesCluster>,
 }
 
@@ -70,6 +74,10 @@ impl Servers {
         self.pooler.get_or_init(|| PgBouncer::start(self.database()).unwrap()).url() + "?pooler=true"
     }
 
+    pub(crate) fn mysql(&self) -> String {
+        self.mysql.get_or_init(|| MySqlServer::start().inspect(|server| migrate(&server.url())).unwrap()).url()
+    }
+
     pub(crate) fn kubernetes(&self) -> String {
         format!("kubernetes:default?kubeconfig={}", self.kubeconfig())
     }
@@ -100,7 +108,14 @@ impl Servers {
         self.postgres.get_or_init(|| {
             let server = PostgresServer::start().unwrap();
             server.query("CREATE SCHEMA tenant").unwrap();
+            migrate(&server.url());
+            migrate(&(server.url() + "?schema=tenant&prefix=jobs"));
             server
         })
     }
+}
+
+fn migrate(url: &str) {
+    Running::start(Version::Today.program("hasp").args(["migrate", "--request-limit", "10s", "--store", url]))
+        .exits_with(0);
 }

@@ -16,8 +16,12 @@ impl Version {
         !matches!(self, Self::Released("0.1.0"))
     }
 
-    pub(crate) fn has_kubernetes(self) -> bool {
-        !matches!(self, Self::Released("0.1.0" | "0.1.1"))
+    pub(crate) fn has_store(self, store: &str) -> bool {
+        match (self, store) {
+            (Self::Released(release), "kubernetes") => !["0.1.0", "0.1.1"].contains(&release),
+            (Self::Released(release), "mysql") => !["0.1.0", "0.1.1", "0.1.2", "0.1.3", "0.1.4"].contains(&release),
+            _ => true,
+        }
     }
 
     /// The program of this name in cargo's directory, without the user's variables.
