@@ -8,10 +8,10 @@ use std::time::Duration;
 use lock_core::{Advice, Effect, Error, ErrorKind, Login, Remedy};
 use redis::RedisError;
 
+use self::reply::{REPLICA_ADVICE, diagnose_code, is_from_proxy, is_unknown_command, may_be_applied};
 pub(crate) use self::reply::{
-    REPLICA_ADVICE, UNKNOWN_HASH, blames_server, blames_shard, is_about_key, is_acceptable, is_in_script, server_code,
+    UNKNOWN_HASH, blames_server, blames_shard, is_about_key, is_acceptable, is_in_script, server_code,
 };
-use self::reply::{diagnose_code, is_from_proxy, is_unknown_command, may_be_applied};
 
 /// Why a request failed, and at which server. The operation that sent the request is added later, by [`explain`].
 #[derive(Clone, Debug)]
@@ -45,6 +45,8 @@ pub(crate) enum Cause {
     Undone(String),
     /// No master was found for the request; the text says why.
     Master(String),
+    /// The server has served the request, but is no master; the text is its role.
+    Role(String),
     /// The program's credentials provider returned none, or the server refused them; the text says which.
     Credentials(String),
     /// The key changed between WATCH and EXEC, this many times. It has not been deleted.
@@ -341,6 +343,11 @@ impl Cause {
                 Effect::None,
                 format!("no master was found ({message})"),
                 "check that the master is up, and under Sentinel that its name in the URL is right",
+            ),
+            Self::Role(role) => Diagnosis::outage(
+                Effect::Unknown,
+                format!("{server} has the role `{role}`, so another server may grant the same locks"),
+                REPLICA_ADVICE,
             ),
             Self::Credentials(message) => Diagnosis::outage(
                 Effect::None,

@@ -160,10 +160,11 @@ impl Transport {
                 Err(failure) => return Err(explain(&failure, "redis", CONNECT)),
             };
             let version = info::check_version(&info, &self.server())?;
-            info::refuse_writable_replica(&info, &self.server())?;
             self.version.get_or_init(|| version);
             if let Some(cluster) = self.cluster() {
                 cluster.set_sharded(version >= info::SHARDED);
+            } else if let Some(role) = info::field(&info, "role") {
+                role::check(role).map_err(|failure| explain(&failure.at(&self.server()), "redis", CONNECT))?;
             }
             if let Some(policy) = info::field(&info, "maxmemory_policy")
                 && policy != "noeviction"

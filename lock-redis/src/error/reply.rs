@@ -7,7 +7,7 @@ use redis::RedisError;
 /// The code with which `reentrant/acquire.lua` refuses a hash that has no known format of a lock.
 pub(crate) const UNKNOWN_HASH: &str = "UNKNOWNHASH";
 
-pub(crate) const REPLICA_ADVICE: &str = "it is a replica, so connect to the master, and if a redis:// URL leads to \
+pub(super) const REPLICA_ADVICE: &str = "it is a replica, so connect to the master, and if a redis:// URL leads to \
                                          servers under Sentinel, connect through the sentinels (redis-sentinel:// for \
                                          lock-any and hasp)";
 

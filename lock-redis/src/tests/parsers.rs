@@ -182,7 +182,8 @@ proptest! {
             Value::Array(words.iter().copied().map(text).collect())
         };
         // An array that is no list of pairs belongs to another request.
-        let is_master = (is_resp3 || words.len() % 2 == 0) && !words.chunks(2).any(|pair| pair == ["role", "replica"]);
+        let has_other_role = words.chunks(2).any(|pair| matches!(pair, ["role", role] if *role != "master"));
+        let is_master = (is_resp3 || words.len() % 2 == 0) && !has_other_role;
         prop_assert_eq!(role::expect_master(Ok(answer)).is_ok(), is_master);
     }
 

@@ -3,7 +3,7 @@
 use lock_core::{Effect, Error, ErrorKind, Result};
 use redis::{FromRedisValue, Value};
 
-use crate::error::{CONNECT, REPLICA_ADVICE};
+use crate::error::CONNECT;
 
 /// The oldest Redis version that this crate supports.
 const MIN_VERSION: (u32, u32) = (6, 0);
@@ -17,6 +17,9 @@ pub(crate) const SHARDED: (u32, u32) = (7, 0);
 /// Servers that report a `redis_version`, but are not supported: the field with their own version, and their name.
 /// Garnet runs a script atomically only with `--lua-transaction-mode`, so by default a lock can have two holders.
 const UNSUPPORTED: [(&str, &str); 2] = [("garnet_version", "Garnet"), ("kvrocks_version", "Kvrocks")];
+
+/// A field that only an Active-Active database of Redis Software or Redis Cloud has.
+const ACTIVE_ACTIVE: &str = "crdt_config_version";
 
 pub(crate) fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
     info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).map(str::trim)
@@ -36,17 +39,6 @@ pub(crate) fn check_version(info: &str, server: &str) -> Result<(u32, u32)> {
     Err(unsupported(format!("{server} is Redis {version}, and 6.0 or newer is needed"), "upgrade it"))
 }
 
-/// Fails if the server is a replica with `replica-read-only no`. Any other replica refuses a lock by itself.
-pub(crate) fn refuse_writable_replica(info: &str, server: &str) -> Result<()> {
-    let is_replica = field(info, "role") == Some("slave");
-    let accepts_writes = field(info, "slave_read_only") == Some("0");
-    if !(is_replica && accepts_writes) {
-        return Ok(());
-    }
-    let problem = format!("{server} has replica-read-only no, and would grant locks that its master does not know");
-    Err(Error::new(ErrorKind::Unavailable, Effect::None, "redis", CONNECT, problem).with_advice(REPLICA_ADVICE))
-}
-
 /// Fails if the reply to HELLO names a server that is not supported.
 pub(crate) fn check_hello(hello: &Value, server: &str) -> Result<()> {
     let text = |value| String::from_redis_value_ref(value).unwrap_or_default();
@@ -56,8 +48,12 @@ pub(crate) fn check_hello(hello: &Value, server: &str) -> Result<()> {
     Ok(())
 }
 
-/// Fails if the field is the version of a server that is not supported.
+/// Fails if the field shows a server that is not supported.
 fn check_field(name: &str, value: &str, server: &str) -> Result<()> {
+    if name == ACTIVE_ACTIVE {
+        let problem = format!("{server} is an Active-Active database, whose regions would each grant the same lock");
+        return Err(unsupported(problem, "keep the locks in a database with one master"));
+    }
     let Some((_, product)) = UNSUPPORTED.iter().find(|(own_field, _)| *own_field == name) else { return Ok(()) };
     Err(unsupported(format!("{server} is {product} {value}, which is not supported"), "use Redis or Valkey"))
 }

@@ -59,9 +59,10 @@ pub(crate) fn typed<T: FromRedisValue>(answer: Result<Value, Failure>) -> Result
     redis::from_redis_value(answer?).map_err(|error| RedisError::from(error).into())
 }
 
-/// Whether the server refused the request, or one command of a pipeline, because it is a replica.
+/// Whether the request, or one command of a pipeline, has failed because the server is a replica.
 pub(crate) fn from_replica(answer: &Result<Value, Failure>) -> bool {
-    is_refused(answer, |error| matches!(server_code(error), Some("READONLY" | "MASTERDOWN" | "REDIRECT")))
+    matches!(answer, Err(Failure { cause: Cause::Role(_), .. }))
+        || is_refused(answer, |error| matches!(server_code(error), Some("READONLY" | "MASTERDOWN" | "REDIRECT")))
 }
 
 /// Whether the request, or one command of a pipeline, has failed with an error that `is_meant` accepts.

@@ -1,6 +1,6 @@
-//! Asks a server whether it is a replica. HELLO reports that, and unlike ROLE and INFO it needs no permission.
+//! Asks a server whether it is a master. HELLO reports that, and unlike ROLE and INFO it needs no permission.
 
-use redis::{Cmd, Value};
+use redis::{Cmd, FromRedisValue, Value};
 
 use crate::error::{Cause, Failure};
 
@@ -14,17 +14,28 @@ pub(crate) fn request(protocol: u8) -> Cmd {
     hello
 }
 
-/// Fails if the server is a replica, or if the reply is missing or belongs to another request. A server that refuses
+/// Fails if the server is no master, or if the reply is missing or belongs to another request. A server that refuses
 /// the request, or names no role, counts as a master.
 pub(crate) fn expect_master(answer: Result<Value, Failure>) -> Result<(), Failure> {
     let answer = match answer {
         Err(failure) if failure.is_refusal() => return Ok(()),
         answer => answer?,
     };
-    let is = |value: &Value, text: &str| matches!(value, Value::BulkString(bytes) if bytes == text.as_bytes());
-    let Some(mut fields) = answer.as_map_iter() else {
+    if answer.as_map_iter().is_none() {
         return Err(Cause::Master("the reply to HELLO belongs to another request".to_owned()).into());
-    };
-    let is_replica = fields.any(|(name, value)| is(name, "role") && is(value, "replica"));
-    if is_replica { Err(Cause::Master("the server is now a replica".to_owned()).into()) } else { Ok(()) }
+    }
+    check_hello(&answer).map_err(|_| Cause::Master("the server is now a replica".to_owned()).into())
+}
+
+/// Fails if the reply to HELLO names any role but `master`.
+pub(crate) fn check_hello(hello: &Value) -> Result<(), Failure> {
+    let text = |value| String::from_redis_value_ref(value).unwrap_or_default();
+    let mut roles = hello.as_map_iter().into_iter().flatten().filter(|(name, _)| text(name) == "role");
+    roles.try_for_each(|(_, role)| check(&text(role)))
+}
+
+/// Fails for any role but `master`. A replica may accept writes: with `replica-read-only no`, or as an
+/// `active-replica` of KeyDB.
+pub(crate) fn check(role: &str) -> Result<(), Failure> {
+    if role == "master" { Ok(()) } else { Err(Cause::Role(role.to_owned()).into()) }
 }

@@ -183,6 +183,29 @@ async fn a_replica_is_refused_at_connect() {
     }
 }
 
+#[tokio::test]
+async fn a_client_leaves_a_master_that_has_become_a_writable_replica() {
+    for is_cut in [false, true] {
+        let pair = Pair::new().await;
+        pair.master.command::<()>(&["CONFIG", "SET", "replica-read-only", "no"]).unwrap();
+        let backend = token_at(&pair.url()).await.unwrap();
+        pair.fail_over();
+        pair.address.set_server(pair.master.addr());
+        if is_cut {
+            pair.address.cut_connections();
+        } else {
+            // The client relies on the role for a second.
+            tokio::time::sleep(millis(1_000)).await;
+        }
+        let attempt = async || backend.try_acquire(&fixed_claim("a", millis(60_000))).await.unwrap_err().to_string();
+        eventually("the role is refused", async || attempt().await.contains("has the role `replica`")).await;
+
+        pair.address.set_server(pair.replica.addr());
+        acquire_with_retries(&backend, &fixed_claim("b", millis(60_000))).await;
+        assert!(pair.replica.command::<bool>(&["EXISTS", "hasp:b"]).unwrap());
+    }
+}
+
 async fn fair(connection: Connection) -> Arc<dyn Backend> {
     // No heartbeat is due during a test.
     let options = FairOptions::new().with_prefix("fair:").with_heartbeat(millis(600_000));

@@ -78,6 +78,7 @@ async fn a_server_that_is_too_old_or_no_redis_is_refused_by_name() {
         (HELLO, &bulk("garnet_version:1.0.0\r\nredis_version:7.4.3"), "Garnet 1.0.0"),
         (garnet, "-NOPERM this user has no permissions to run the command\r\n", "Garnet 1.0.0"),
         (HELLO, &bulk("kvrocks_version:2.15.0\r\nredis_version:7.0.0"), "Kvrocks 2.15.0"),
+        (HELLO, &bulk("redis_version:7.4.0\r\nrole:master\r\ncrdt_config_version:1"), "an Active-Active database"),
     ] {
         let url = format!("redis://{}", responder(&[("HELLO", hello), ("INFO", info)]).await);
         let quick = Connection::connect_with(&url, long_limit().with_quick_start(true)).await.unwrap();
@@ -85,6 +86,17 @@ async fn a_server_that_is_too_old_or_no_redis_is_refused_by_name() {
         for error in [quick.unwrap_err(), reentrant_at(&url).await.unwrap_err()] {
             assert!(error.kind() == ErrorKind::Unsupported && error.to_string().contains(name), "{error}");
         }
+    }
+}
+
+/// An active replica of KeyDB accepts writes, and so does its master.
+#[tokio::test]
+async fn any_role_but_master_is_refused() {
+    let hello = format!("%1\r\n{}{}", bulk("role"), bulk("active-replica"));
+    for (hello, info) in [(HELLO, "role:active-replica"), (&hello, "")] {
+        let url = format!("redis://{}", responder(&[("HELLO", hello), ("INFO", &bulk(info))]).await);
+        let error = token_at(&url).await.unwrap_err();
+        assert!(error.kind() == ErrorKind::Unavailable && error.to_string().contains("`active-replica`"), "{error}");
     }
 }
 

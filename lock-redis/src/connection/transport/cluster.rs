@@ -317,8 +317,9 @@ impl Cluster {
             return Ok(Arc::clone(node));
         }
         let client = client_at(&self.settings, address)?;
-        let multiplexed =
-            |client: Client, subscriptions| Multiplexed::new(Server::At(client), &self.options, subscriptions);
+        let multiplexed = |client: Client, subscriptions| {
+            Multiplexed::new(Server::At(client), &self.options, subscriptions).with_any_role()
+        };
         let node = Arc::new(Node {
             requests: Arc::new(multiplexed(client.clone(), Arc::default())),
             pushes: multiplexed(client, Arc::clone(&self.subscriptions)),

@@ -1,7 +1,9 @@
 //! A multiplexed connection that this crate opens. It reconnects when it is lost, silent, keeps refusing requests, or
 //! leads to a replica.
 //!
-//! - After `READONLY`, it reconnects at most once a second, until the address leads to a master.
+//! - A request also asks for the server's role, unless the same socket has had that answer within the last second.
+//! - After `READONLY` or any role but `master`, it reconnects at most once a second, until the address leads to a
+//!   master.
 //! - An idle waiter writes nothing and so never gets `READONLY`. A connection with subscriptions therefore asks the
 //!   server for its role every 3 s.
 //! - If the server keeps rejecting requests, for a reason other than the user's permissions or the request itself, it
@@ -51,6 +53,7 @@ pub(crate) struct Multiplexed {
     pub(crate) reconnector: Arc<Reconnector>,
     attempts: Attempts,
     refusals: Refusals,
+    needs_master: bool,
     /// Limit the numbers of dedicated sockets for grants and for renewals.
     grants: Arc<Semaphore>,
     renewals: Arc<Semaphore>,
@@ -63,9 +66,15 @@ impl Multiplexed {
             reconnector: Arc::new(Reconnector::new(server, options, CurrentSocket::new(subscriptions))),
             attempts: Attempts::new(options),
             refusals: Refusals::default(),
+            needs_master: true,
             grants: Arc::new(Semaphore::new(permits)),
             renewals: Arc::new(Semaphore::new(permits.div_ceil(GRANT_SOCKETS_PER_RENEWAL_SOCKET))),
         }
+    }
+
+    /// For a node of a cluster, which may be a replica. It then redirects each write, whatever its settings are.
+    pub(crate) fn with_any_role(self) -> Self {
+        Self { needs_master: false, ..self }
     }
 
     pub(crate) fn server(&self) -> &Server {
@@ -86,11 +95,7 @@ impl Multiplexed {
 
     pub(crate) async fn send(&self, request: Request<'_>, limit: Duration) -> Result<Value, Failure> {
         let (socket, left) = self.current(limit).await?;
-        let (mut connection, _in_flight) = socket.authenticated.for_request();
-        // Pinned here, so that passing the future on does not copy it.
-        let request = pin!(request.on(&mut connection));
-        let answer = pin!(with_time_left(self.limit(), left, limit, request));
-        self.observe(&socket, answer).await
+        self.exchange(&socket, request, left, limit).await
     }
 
     /// Sends a request on `socket`, and fails if that is no longer the current connection.
@@ -99,10 +104,27 @@ impl Multiplexed {
             let error = RedisError::from(io::Error::from(io::ErrorKind::NotConnected));
             return Err(Failure::from(error).before_sending().at(&socket.server));
         }
-        let (mut connection, _in_flight) = socket.authenticated.for_request();
         let limit = self.options().request_limit;
+        self.exchange(socket, request, limit, limit).await
+    }
+
+    /// Sends a request on `socket`, when only `left` remains of `limit`.
+    async fn exchange(
+        &self,
+        socket: &Arc<SharedSocket>,
+        request: Request<'_>,
+        left: Duration,
+        limit: Duration,
+    ) -> Result<Value, Failure> {
+        let (mut connection, _in_flight) = socket.authenticated.for_request();
+        // Pinned here, so that passing the future on does not copy it.
         let request = pin!(request.on(&mut connection));
-        self.observe(socket, pin!(with_time_left(self.limit(), limit, limit, request))).await
+        let answer = pin!(with_time_left(self.limit(), left, limit, request));
+        if self.needs_master && !socket.is_master() {
+            // Boxed, to keep this future small for the usual request.
+            return Box::pin(self.observe(socket, socket.if_master(answer))).await;
+        }
+        self.observe(socket, answer).await
     }
 
     /// Sends a pub/sub command. Connects only to subscribe: a lost connection has no subscriptions to end or to check.

@@ -3,10 +3,11 @@
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
+use futures_util::future::try_join;
 use lock_core::Moment;
 use lock_core::backend::RequestLimit;
 use lock_core::cli::NO_DANGER;
-use redis::Client;
+use redis::{Client, Value};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -20,6 +21,10 @@ use crate::error::Failure;
 use crate::wire::request::{Request, typed, with_timeout};
 use crate::wire::{address, role};
 
+/// How long the role of a server is relied on. A master that becomes a writable replica keeps its connections, and
+/// refuses nothing.
+const ROLE_LIFETIME: Duration = Duration::from_secs(1);
+
 pub(crate) struct SharedSocket {
     pub(crate) authenticated: AuthenticatedSocket,
     pub(crate) liveness: Arc<Liveness>,
@@ -32,6 +37,8 @@ pub(crate) struct SharedSocket {
     pub(crate) slow_logins: Attempts,
     /// Dedicated connections to the same server that are not in use.
     idle: Mutex<Vec<AuthenticatedSocket>>,
+    /// When the server was last asked for its role, if it has answered as a master.
+    master_at: Mutex<Option<Moment>>,
     health: watch::Sender<Health>,
     /// The task that waits for a silent connection to answer.
     probe: Mutex<JoinSet<()>>,
@@ -63,9 +70,36 @@ impl SharedSocket {
             identity: OnceLock::new(),
             slow_logins: Attempts::new(options),
             idle: Mutex::default(),
+            master_at: Mutex::default(),
             health: watch::Sender::new(Health::Trusted(Moment::now())),
             probe: Mutex::default(),
         }
+    }
+
+    /// Whether the server has said recently that it is a master.
+    pub(crate) fn is_master(&self) -> bool {
+        self.master_at().is_some_and(|asked_at| Moment::now() < asked_at.saturating_add(ROLE_LIFETIME))
+    }
+
+    /// Awaits the `answer` to a request on this socket, and fails if the server is no master. The question for its role
+    /// is written just before the request, so it costs no round trip.
+    pub(crate) async fn if_master(
+        &self,
+        answer: impl Future<Output = Result<Value, Failure>> + Send,
+    ) -> Result<Value, Failure> {
+        let asked_at = Moment::now();
+        let mut connection = self.authenticated.connection.clone();
+        let question = role::request(role::RESP3);
+        let hello = async { Ok(question.query_async::<Value>(&mut connection).await.ok()) };
+        let (hello, answer) = try_join(hello, answer).await?;
+        // A server that refuses the question counts as a master.
+        let role = hello.as_ref().map_or(Ok(()), role::check_hello);
+        *self.master_at() = role.is_ok().then_some(asked_at);
+        role.map(|()| answer)
+    }
+
+    fn master_at(&self) -> MutexGuard<'_, Option<Moment>> {
+        self.master_at.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The identity of the server. It is read once.
