@@ -8,6 +8,7 @@
 //! started. The supervisor and the command each have a group of their own. The *observer* notices the signals to the
 //! group of the command.
 
+mod background;
 mod command;
 mod connecting;
 mod descendants;
@@ -52,9 +53,9 @@ const PROGRAM: &str = "/proc/self/exe";
 
 /// Run a command under a lock, and stop it when the lock is lost.
 ///
-/// hasp waits for the lock, runs the command, and releases the lock when the command ends. While the command runs, the
-/// lock is renewed. If that fails for too long, the command gets SIGTERM, and is killed before another client can
-/// acquire the lock.
+/// hasp waits for the lock, runs the command, and releases the lock when the command and its background processes have
+/// ended. It does not wait for one that was started with setsid or nohup. Meanwhile the lock is renewed. If that fails
+/// for too long, the command gets SIGTERM, and is killed before another client can acquire the lock.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = help::MORE, after_long_help = help::EXAMPLES, mut_args = help::shorten)]
 #[command(override_usage = "hasp run [OPTIONS] <KEY> -- <COMMAND>...")]
@@ -159,7 +160,7 @@ pub(crate) fn run(options: Options) -> Result<u8, Failure> {
     }
     options.check()?;
     let store = options.store.read()?;
-    options.keys().iter().for_each(key::check_to_hold);
+    options.keys().iter().for_each(key::check);
     options.once.check();
     let program = &options.words()[0];
     script::check(program);

@@ -10,6 +10,7 @@ use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::{SigSet, Signal, kill, killpg};
 use nix::unistd::{Pid, getpgid, getpgrp, getppid};
 
+use super::background::STARTED_AS;
 use super::launcher::{LAUNCHER, pid_of};
 use super::terminal::{Terminal, is_interactive};
 use super::{EXECUTE, OBSERVE, Options, PROGRAM, descendants, script, signals};
@@ -19,6 +20,8 @@ use crate::store::Store;
 
 pub(super) const FENCING_TOKEN: &str = "HASP_FENCING_TOKEN";
 pub(super) const FENCING_TOKENS: &str = "HASP_FENCING_TOKENS";
+
+const NEW_GROUP: Pid = Pid::from_raw(0);
 
 /// The running command. It leads a process group of its own.
 #[derive(Clone, Copy, Debug)]
@@ -38,11 +41,16 @@ impl StartedCommand {
         command.args(options.json_log.then_some("--json-log")).arg(job.to_string()).arg("--").args(options.words());
         command.envs(variables.iter().map(|(name, value)| (name, value)));
         let group = pid_of(command.process_group(0).spawn()?.id());
-        let mut observer = hidden(OBSERVE);
-        observer.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-        let observer = pid_of(observer.process_group(group.as_raw()).spawn()?.id());
+        let observer = start_observer(group)?;
         kill(group, signals::PROCEED)?;
         Ok(Self { group, observer, forwards_signals: options.single_child })
+    }
+
+    /// What is left when the command has ended: its group, with a new observer. If the group is gone, the observer
+    /// leads a new one, because the old id may be given to another program.
+    pub(super) fn remainder(self) -> io::Result<Self> {
+        let observer = start_observer(self.group).or_else(|_no_group| start_observer(NEW_GROUP))?;
+        Ok(Self { group: getpgid(Some(observer))?, observer, forwards_signals: false })
     }
 
     /// Sends a signal to the group, or only to a command that forwards it. Both may have ended already.
@@ -74,12 +82,18 @@ impl StartedCommand {
     }
 }
 
+fn start_observer(group: Pid) -> io::Result<Pid> {
+    let mut observer = hidden(OBSERVE);
+    observer.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+    Ok(pid_of(observer.process_group(group.as_raw()).spawn()?.id()))
+}
+
 /// A hidden command of this program, with the id of the supervisor as its first argument.
 fn hidden(name: &str) -> process::Command {
     let mut command = process::Command::new(PROGRAM);
     command.arg0("hasp").arg(name).arg(process::id().to_string());
     // An enclosing `hasp run` may have set a token, and this lock may have none to replace it.
-    for name in Store::PRIVATE.iter().chain(&[LAUNCHER, FENCING_TOKEN, FENCING_TOKENS]) {
+    for name in Store::PRIVATE.iter().chain(&[LAUNCHER, FENCING_TOKEN, FENCING_TOKENS, STARTED_AS]) {
         command.env_remove(name);
     }
     command

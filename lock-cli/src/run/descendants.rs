@@ -8,14 +8,32 @@ use std::path::Path;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, getpid, gettid};
 
+// The positions of the fields that follow the name of the program in `/proc/PID/stat` (proc(5)).
+const STATE: usize = 0;
+const PARENT: usize = 1;
+const FLAGS: usize = 6;
+const THREADS: usize = 17;
+
 /// The descendants of this thread. Other threads start only login plug-ins. Scanning all processes of a busy machine
 /// can take longer than the rest of the lease, so it is only the fallback for a kernel without `CONFIG_PROC_CHILDREN`.
 pub(super) fn all() -> Vec<Pid> {
-    if Path::new("/proc/thread-self/children").exists() {
-        return below(getpid(), |process| listed_children(process, (process == getpid()).then(gettid)));
+    if kernel_lists_children() {
+        return below(getpid(), children);
     }
     let mut children = children_of_all();
     below(getpid(), |parent| children.remove(&parent).unwrap_or_default())
+}
+
+/// The running children of `process`. For this process, only those of this thread.
+pub(super) fn children(process: Pid) -> BTreeSet<Pid> {
+    if kernel_lists_children() {
+        return listed_children(process, (process == getpid()).then(gettid));
+    }
+    children_of_all().remove(&process).unwrap_or_default()
+}
+
+fn kernel_lists_children() -> bool {
+    Path::new("/proc/thread-self/children").exists()
 }
 
 fn below(root: Pid, mut children_of: impl FnMut(Pid) -> BTreeSet<Pid>) -> Vec<Pid> {
@@ -57,27 +75,39 @@ fn children_of_all() -> HashMap<Pid, BTreeSet<Pid>> {
 }
 
 fn parent_of(process: Pid) -> Option<Pid> {
+    parent(&stat_of(process)?)
+}
+
+fn stat_of(process: Pid) -> Option<String> {
     // The kernel cuts the name of a program after 15 bytes, which may be inside a character.
-    parent(&String::from_utf8_lossy(&fs::read(format!("/proc/{process}/stat")).ok()?))
+    Some(String::from_utf8_lossy(&fs::read(format!("/proc/{process}/stat")).ok()?).into_owned())
+}
+
+/// Reads a field of `/proc/PID/stat`, by its position after the name of the program.
+fn field(stat: &str, position: usize) -> Option<&str> {
+    // The name is in parentheses, and may contain spaces and parentheses.
+    let (_, after_name) = stat.rsplit_once(')')?;
+    after_name.split_whitespace().nth(position)
 }
 
 /// Reads the parent of a process from its `/proc/PID/stat`. Returns `None` if the process has ended.
 fn parent(stat: &str) -> Option<Pid> {
-    // The positions of the fields that follow the name of the program (proc(5)).
-    const STATE: usize = 0;
-    const PARENT: usize = 1;
-    const THREADS: usize = 17;
     const ZOMBIE: &str = "Z";
 
-    // The name is in parentheses, and may contain spaces and parentheses.
-    let (_, after_name) = stat.rsplit_once(')')?;
-    let fields: Vec<_> = after_name.split_whitespace().collect();
-    let state = fields.get(STATE)?;
-    let parent = fields.get(PARENT)?;
-    let threads = fields.get(THREADS)?;
     // If only the first thread has ended, the others run on.
-    let has_ended = *state == ZOMBIE && *threads == "1";
-    if has_ended { None } else { parent.parse().ok().map(Pid::from_raw) }
+    let has_ended = field(stat, STATE)? == ZOMBIE && field(stat, THREADS)? == "1";
+    if has_ended { None } else { field(stat, PARENT)?.parse().ok().map(Pid::from_raw) }
+}
+
+/// Whether the process waits, and still runs the program from which it was forked, as a subshell does.
+pub(super) fn is_sleeping_fork(process: Pid) -> bool {
+    const SLEEPING: &str = "S";
+    /// `PF_FORKNOEXEC`
+    const FORKED_WITHOUT_EXEC: u32 = 0x40;
+
+    let stat = stat_of(process).unwrap_or_default();
+    let flags: u32 = field(&stat, FLAGS).and_then(|flags| flags.parse().ok()).unwrap_or_default();
+    field(&stat, STATE) == Some(SLEEPING) && flags & FORKED_WITHOUT_EXEC != 0
 }
 
 /// The ids of the processes below this one, for messages.

@@ -22,18 +22,16 @@ pub(super) struct Progress {
     /// Whether no child is left: neither the command, nor a process that it has started, nor the observer.
     pub(super) all_ended: bool,
     /// Until the observer has ended, `interruption` lacks the signals to the command's group.
-    observer_ended: bool,
+    pub(super) observer_ended: bool,
 }
 
 impl Progress {
     pub(super) fn note(&mut self, event: Event, command: StartedCommand) {
         match event {
             Event::Signal(signal) if INTERRUPTING.contains(&signal) => self.interruption = Some(signal),
-            Event::Ended(pid, exit) if pid == command.group => {
+            Event::Ended(pid, exit) if pid == command.group && self.exit.is_none() => {
                 self.exit = Some(exit);
-                if !self.observer_ended {
-                    observer::dismiss(command.observer);
-                }
+                self.dismiss_observer(command);
             }
             Event::Ended(pid, exit) if pid == command.observer => {
                 self.observer_ended = true;
@@ -42,6 +40,13 @@ impl Progress {
             Event::LauncherDied => self.launcher_died = true,
             Event::AllEnded => self.all_ended = true,
             Event::Signal(_) | Event::Stopped(..) | Event::Ended(..) => {}
+        }
+    }
+
+    /// Asks the observer to end, if the command has ended.
+    pub(super) fn dismiss_observer(&self, command: StartedCommand) {
+        if self.exit.is_some() && !self.observer_ended {
+            observer::dismiss(command.observer);
         }
     }
 

@@ -16,7 +16,6 @@ use tokio::time::{sleep, timeout};
 
 use super::command::StartedCommand;
 use super::connecting::connect;
-use super::descendants;
 use super::events::{Event, Events, Exit};
 use super::held::{Found, Held};
 use super::launcher::{CANNOT_SUSPEND, LAUNCHER, release_pipes};
@@ -24,7 +23,7 @@ use super::once::Record;
 use super::progress::Progress;
 use super::stopping::{StopTimes, reason};
 use super::terminal::Terminal;
-use super::{OnLost, Options};
+use super::{OnLost, Options, background, descendants};
 use crate::acquire::{Client, Waiter};
 use crate::failure::{self, Failure};
 use crate::store::Store;
@@ -263,7 +262,7 @@ impl Supervisor {
     }
 
     /// Waits for the end of the work, and stops it when a lock is about to be lost.
-    async fn supervise(&mut self, held: &Held, command: StartedCommand) -> Outcome {
+    async fn supervise(&mut self, held: &Held, mut command: StartedCommand) -> Outcome {
         let max_hold = self.options.acquire.max_hold;
         let only_warns = self.options.on_lost == OnLost::Warn;
         let times = StopTimes::new(held.ttl(max_hold), self.options.grace);
@@ -285,9 +284,10 @@ impl Supervisor {
         self.progress = Progress::default();
         tokio::select! {
             biased;
-            () = self.work_ended(command) => {}
+            () = self.work_ended(&mut command) => {}
             loss = has_to_stop => {
                 command.terminate();
+                self.progress.dismiss_observer(command);
                 tokio::select! {
                     biased;
                     () = self.until(command, |now| now.all_ended) => {}
@@ -300,9 +300,25 @@ impl Supervisor {
         if is_lost || self.progress.launcher_died { Outcome::Lost } else { Outcome::Ended(exit) }
     }
 
-    /// Waits for the end of the command. If a signal has ended it, this waits for all its processes: a shell ends
-    /// at once, while the program that it has started still cleans up.
-    async fn work_ended(&mut self, command: StartedCommand) {
+    /// Waits for the end of the command, and of its background work. If a signal has ended it, this waits for all its
+    /// processes: a shell ends at once, while the program that it has started still cleans up.
+    async fn work_ended(&mut self, command: &mut StartedCommand) {
+        self.command_ended(*command).await;
+        if self.progress.stopped_by().is_none() && !self.progress.all_ended {
+            self.background_work_ended(command).await;
+        }
+        if let Some(signal) = self.progress.stopped_by() {
+            self.end_requested = Some(signal);
+            return self.stop_the_rest(*command, signal).await;
+        }
+        let left = if self.progress.all_ended { Vec::new() } else { descendants::ids() };
+        if !left.is_empty() {
+            tracing::warn!("the command has ended, but processes that it started still run without the lock: {left:?}");
+        }
+    }
+
+    /// Waits until the command has ended, and it is known whether a signal was the cause.
+    async fn command_ended(&mut self, command: StartedCommand) {
         self.until(command, |now| now.has_ended() || now.launcher_died).await;
         // A late signal matters only for the record of the run, and for processes that are left.
         let records_success = self.options.once.records_last();
@@ -311,14 +327,42 @@ impl Supervisor {
         if timeout(LATE_SIGNAL, self.until(command, is_decided)).await.is_err() {
             self.progress.note_pending(self.launcher);
         }
-        if let Some(signal) = self.progress.stopped_by() {
-            self.end_requested = Some(signal);
-            return self.stop_the_rest(command, signal).await;
+    }
+
+    /// Waits for [the work that the command has left behind](background). A signal that interrupts it replaces the
+    /// command's exit code.
+    async fn background_work_ended(&mut self, command: &mut StartedCommand) {
+        /// No event tells that a process has detached itself.
+        const INTERVAL: Duration = Duration::from_millis(100);
+        /// A shorter wait is not worth a message.
+        const REPORT_AFTER: Duration = Duration::from_secs(1);
+
+        // A shell's background processes ignore Ctrl-C, so it must reach the launcher.
+        self.terminal.as_ref().inspect(|terminal| _ = terminal.take_back_from(command.group));
+        self.had_terminal = false;
+        match command.remainder() {
+            Ok(remainder) => (*command, self.progress.observer_ended) = (remainder, false),
+            Err(error) => tracing::warn!("cannot observe the signals to the command's background processes: {error}"),
         }
-        let left = if self.progress.all_ended { Vec::new() } else { descendants::ids() };
-        if !left.is_empty() {
-            tracing::warn!("the command has ended, but processes that it started still run without the lock: {left:?}");
+        let mut report_at = Some(Moment::now().saturating_add(REPORT_AFTER));
+        while self.progress.stopped_by().is_none() {
+            let work = background::work(command.observer);
+            if !work.is_empty() && report_at.take_if(|at| at.remaining().is_zero()).is_some() {
+                tracing::warn!(
+                    "the command has ended; keeping the lock for its background processes: {}; end the script with \
+                     `wait`, or start a daemon with `setsid`",
+                    background::describe(&work)
+                );
+            }
+            // A process that has ended during the search may have left a child that the search has missed.
+            let pause = if work.is_empty() { Duration::ZERO } else { INTERVAL };
+            if timeout(pause, self.handle_event(*command)).await.is_err() && work.is_empty() {
+                break;
+            }
         }
+        self.progress.dismiss_observer(*command);
+        self.command_ended(*command).await;
+        self.progress.exit = self.progress.stopped_by().map(Exit::Signal).or(self.progress.exit);
     }
 
     /// Ends the processes that are left after `signal` has stopped the command.
@@ -361,10 +405,15 @@ impl Supervisor {
     /// Handles events until the condition holds. Cancel safe.
     async fn until(&mut self, command: StartedCommand, condition: impl Fn(&Progress) -> bool) {
         while !condition(&self.progress) {
-            let event = self.events.next().await;
-            self.progress.note(event, command);
-            self.pass_on(event, command);
+            self.handle_event(command).await;
         }
+    }
+
+    /// Cancel safe.
+    async fn handle_event(&mut self, command: StartedCommand) {
+        let event = self.events.next().await;
+        self.progress.note(event, command);
+        self.pass_on(event, command);
     }
 
     /// Passes signals on to the command. If the command is suspended, this may suspend the launcher too.
@@ -386,6 +435,10 @@ impl Supervisor {
                     self.end_requested = Some(signal);
                 }
                 command.signal(signal);
+                // There is no command left whose stop would suspend the job.
+                if signal == Signal::SIGTSTP && self.progress.exit.is_some() {
+                    self.tell_launcher(signal);
+                }
             }
             Event::LauncherDied => self.end_requested = Some(Signal::SIGKILL),
             Event::Stopped(pid, signal) if pid == command.group => self.note_stop(command, signal),

@@ -6,6 +6,7 @@
 #![allow(clippy::unwrap_used, reason = "the functions below are for tests only")]
 
 mod also;
+mod background;
 mod certificates;
 mod command_line;
 mod consensus_access;

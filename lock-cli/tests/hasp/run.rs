@@ -298,17 +298,6 @@ fn children_that_hasp_did_not_start_leave_no_zombies() {
 }
 
 #[test]
-fn a_process_that_outlives_the_command_is_reported() {
-    let server = RedisServer::start().unwrap();
-    let mut running = Running::start(&mut script(&server.url(), "setsid sleep 1000 >&- 2>&- & echo $!"));
-    let left = running.line().parse().unwrap();
-    let ended = running.end();
-    assert_eq!(ended.code, 0);
-    assert!(ended.messages.contains("still run without the lock"), "{}", ended.messages);
-    signal(left, Signal::SIGKILL);
-}
-
-#[test]
 fn many_commands_run_one_after_the_other() {
     let server = RedisServer::start().unwrap();
     let directory = TempFolder::new("journal").unwrap();

@@ -198,3 +198,21 @@ fn another_program_of_a_pipeline_can_use_the_terminal() {
     shell.enter("two");
     shell.await_text("got-two");
 }
+
+#[test]
+fn ctrl_z_and_ctrl_c_reach_the_background_work_of_a_command_that_has_ended() {
+    let mut shell = Shell::start();
+    shell.enter("hasp run k -c 'sleep 1000 &'");
+    shell.await_text("keeping the lock");
+    shell.press(CTRL_Z);
+    shell.await_text("Stopped");
+    shell.enter("bg; hasp run -n k -- true; echo busy-$?; kill %1; wait %1; echo ended-$?");
+    shell.await_text("busy-75");
+    shell.await_text("ended-143");
+
+    shell.enter("hasp run k -c 'sleep 1000 &'");
+    shell.await_text("keeping the lock");
+    shell.press(CTRL_C);
+    shell.enter("echo code-$?");
+    shell.await_text("code-130");
+}
