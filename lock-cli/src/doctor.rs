@@ -96,7 +96,7 @@ async fn check_servers(store: &Store, backend: Option<&dyn Backend>) -> (Vec<Fin
         #[cfg(feature = "local")]
         Kind::Local(kind) => {
             let is_open = backend.is_some();
-            (local::check(kind.folder.as_deref(), is_open), local::STRATEGIES)
+            (local::check(&kind.folder, is_open), local::STRATEGIES)
         }
         #[cfg(feature = "redis")]
         Kind::Redis(kind) => (redis::check(&kind.server, backend, &kind.access).await, redis::STRATEGIES),

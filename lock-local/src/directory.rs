@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use lock_core::ErrorKind;
 use lock_core::backend::RequestLimit;
 
 use crate::clock::{Clock, micros};
@@ -44,20 +45,33 @@ pub(crate) struct Directory {
     pub(crate) growth: RequestLimit,
     /// Counts the marks of waiters: each mark holds a clone.
     pub(crate) marks: Arc<()>,
-    /// Whether the directory must belong to this user alone.
-    is_private: bool,
     /// How many names the last clean-up of a shard has found. All shards have about the same size.
     shard_size: AtomicUsize,
 }
 
 impl Directory {
-    pub(crate) fn open(path: &Path, is_private: bool, options: Options) -> Result<Self> {
+    pub(crate) fn open(path: &Path, options: Options) -> Result<Self> {
         let clock = Clock::new()?;
-        // The process may change its working directory later.
-        let path = std::path::absolute(path).map_err(|error| Failure::io("find the directory", path, error))?;
-        system::prepare(&path, is_private)?;
+        if !path.is_absolute() {
+            let here = std::path::absolute(path).map_err(|error| Failure::io("find the directory", path, error))?;
+            let message = format!(
+                "`{}` is relative, so each working directory would have its own locks; write `{}`",
+                path.display(),
+                here.display()
+            );
+            return Err(Failure::new(ErrorKind::InvalidInput, message));
+        }
+        system::create_directory(path)?;
+        system::check_directory(path)?;
         let growth = RequestLimit::new(options.request_limit, options.has_default_request_timeout());
-        Ok(Self { path, options, clock, growth, marks: Arc::default(), is_private, shard_size: AtomicUsize::new(0) })
+        Ok(Self {
+            path: path.to_owned(),
+            options,
+            clock,
+            growth,
+            marks: Arc::default(),
+            shard_size: AtomicUsize::new(0),
+        })
     }
 
     pub(crate) fn entry(&self, prefix: &str, key: &str) -> Entry {
@@ -83,7 +97,14 @@ impl Directory {
     /// The first state is always free. If it were held, a process that is paused here could later install a grant with
     /// an old token, after others have created, used and removed the key.
     pub(crate) fn create(&self, entry: &Entry, key: &str) -> Result<()> {
-        let access = system::prepare(&self.path, self.is_private)?;
+        if step("examine", &self.path, || fs::metadata(&self.path))?.is_none() {
+            let message = format!(
+                "`{}` was deleted with all its locks; create it again when their holders have stopped",
+                self.path.display()
+            );
+            return Err(Failure::new(ErrorKind::Unavailable, message));
+        }
+        let access = system::check_directory(&self.path)?;
         let shard = entry.path.parent().unwrap_or(&self.path);
         let shard_is_missing = step("examine", shard, || fs::symlink_metadata(shard))?.is_none();
         if shard_is_missing {

@@ -18,3 +18,10 @@ mod tests;
 
 pub use local::Local;
 pub use options::Options;
+
+/// Where the URL `local` kept this user's locks, for the error that refuses that URL. It may change in any release.
+#[doc(hidden)]
+#[must_use]
+pub fn former_default_directory() -> Option<std::path::PathBuf> {
+    Some(system::home()?.join(".local/state/hasp/locks"))
+}

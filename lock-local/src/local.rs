@@ -17,7 +17,6 @@ use crate::mark::Mark;
 use crate::options::Options;
 use crate::protocol::{self, Acquired, Holder};
 use crate::state::State;
-use crate::system;
 
 /// Locks in a directory, for the processes of one Linux machine. Cheap to clone.
 ///
@@ -56,33 +55,6 @@ impl Local {
         request_limit: Options::REQUEST_TIMEOUT,
     };
 
-    /// Opens the [default directory](Self::default_folder) with the default options.
-    ///
-    /// # Errors
-    ///
-    /// As for [`default_folder`](Self::default_folder) and [`open_with`](Self::open_with).
-    ///
-    /// # Cancel safety
-    ///
-    /// As for [`open_with`](Self::open_with).
-    pub async fn open_default() -> Result<Self> {
-        Self::open_default_with(Options::new()).await
-    }
-
-    /// Opens the [default directory](Self::default_folder).
-    ///
-    /// # Errors
-    ///
-    /// As for [`default_folder`](Self::default_folder) and [`open_with`](Self::open_with). It is also `Rejected` if the
-    /// directory belongs to another user, or if other users can write to it.
-    ///
-    /// # Cancel safety
-    ///
-    /// As for [`open_with`](Self::open_with).
-    pub async fn open_default_with(options: Options) -> Result<Self> {
-        Self::start(None, options).await
-    }
-
     /// Opens `directory` with the default options.
     ///
     /// # Errors
@@ -101,7 +73,8 @@ impl Local {
     ///
     /// # Errors
     ///
-    /// - `InvalidInput` if an option is out of its range.
+    /// - `InvalidInput` if an option is out of its range, or if the path is relative, because each working directory
+    ///   would have its own locks.
     /// - `Rejected` if this user cannot write to the directory, if it has the sticky bit, or if its file system is not
     ///   known to be local.
     /// - `Unsupported` if the system is not Linux, or `/proc` is missing.
@@ -111,41 +84,21 @@ impl Local {
     ///
     /// Cancel safe: at most the empty directory is left.
     pub fn open_with(directory: impl AsRef<Path>, options: Options) -> impl Future<Output = Result<Self>> + Send {
-        if directory.as_ref().to_str().is_some_and(|name| name.starts_with("local:") || name.starts_with("local?")) {
-            tracing::warn!(
-                "a URL is taken for a directory, so `hasp` uses other locks; pass it to `lock_any::connect`"
-            );
-        }
-        Self::start(Some(directory.as_ref().to_owned()), options)
+        Self::start(directory.as_ref().to_owned(), options)
     }
 
-    /// Returns `.local/state/hasp/locks` in the home directory of the effective user.
-    ///
-    /// The home directory comes from the user database, so this call may block. No environment variable changes the
-    /// result, because cron, `sudo` and a login would then use different locks.
-    ///
-    /// # Errors
-    ///
-    /// `Rejected` if the user has no home directory in that database, as in some containers, and `Unsupported` if the
-    /// system is not Linux.
-    pub fn default_folder() -> Result<PathBuf> {
-        default_directory().map_err(|failure| failure.during("open"))
-    }
-
-    /// Returns the directory of the locks, as an absolute path.
+    /// Returns the directory of the locks.
     #[must_use]
     pub fn folder(&self) -> &Path {
         &self.0.path
     }
 
-    async fn start(directory: Option<PathBuf>, options: Options) -> Result<Self> {
+    async fn start(directory: PathBuf, options: Options) -> Result<Self> {
         options.check().map_err(|failure| failure.during("open"))?;
         let max_wait = options.request_limit.max(MIN_OPEN_TIMEOUT);
         let may_grow = false;
-        let shown = directory.clone().unwrap_or_else(|| Path::new("~").join(IN_HOME));
-        // Only the default directory must be private, because a named one may be shared on purpose.
-        let is_private = directory.is_none();
-        let open = move || Directory::open(&directory.map_or_else(default_directory, Ok)?, is_private, options);
+        let shown = directory.clone();
+        let open = move || Directory::open(&directory, options);
         let opened = run_blocking(&shown, &RequestLimit::new(max_wait, may_grow), max_wait, open).await;
         opened.map(|directory| Self(Arc::new(directory))).map_err(|failure| failure.during("open"))
     }
@@ -367,13 +320,6 @@ struct Renewed {
 
 /// The timeout for opening the directory, unless the request timeout is longer.
 const MIN_OPEN_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The default directory, relative to the home.
-const IN_HOME: &str = ".local/state/hasp/locks";
-
-fn default_directory() -> error::Result<PathBuf> {
-    Ok(system::home()?.join(IN_HOME))
-}
 
 fn holder(grant: &Grant) -> Holder {
     Holder::Grant { claim: grant.claim.id.bits(), token: grant.fencing_token.map_or(0, FencingToken::value) }

@@ -33,7 +33,6 @@ const FILE_SYSTEMS: [(&str, u32); 8] = [
 
 /// Bits of a file's mode.
 const WRITABLE_BY_GROUP: u32 = 0o020;
-const WRITABLE_BY_GROUP_OR_OTHERS: u32 = 0o022;
 const STICKY: u32 = 0o1000;
 
 /// Takes a shared `flock` without waiting. It lasts until the file is closed.
@@ -85,15 +84,8 @@ pub(crate) fn offset_in(text: &str) -> Option<i64> {
 }
 
 /// The home of the effective user, from the user database. `HOME` differs between `sudo`, cron and a login.
-pub(crate) fn home() -> Result<PathBuf> {
-    let user = geteuid();
-    let cause = match User::from_uid(user) {
-        Ok(Some(found)) if found.dir.is_absolute() => return Ok(found.dir),
-        Ok(_) => "the user database has no home for it".to_owned(),
-        Err(error) => format!("the user database cannot be read: {error}"),
-    };
-    let message = format!("user {user} has no default directory for locks, because {cause}; name a directory instead");
-    Err(Failure::new(ErrorKind::Rejected, message))
+pub(crate) fn home() -> Option<PathBuf> {
+    Some(User::from_uid(geteuid()).ok()??.dir).filter(|home| home.is_absolute())
 }
 
 /// Opens a file, but not through a symbolic link.
@@ -101,17 +93,18 @@ pub(crate) fn open(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
     options.custom_flags((OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK).bits()).open(path)
 }
 
-/// Creates the directory of a store if it is missing, and checks that it can keep locks.
-pub(crate) fn prepare(directory: &Path, is_private: bool) -> Result<Access> {
-    let failed =
-        |action, error| Failure::io_with_advice(action, directory, error, &advice_for_access(directory, is_private));
-    let refused = |reason| Err(Failure::new(ErrorKind::Rejected, format!("`{}` {reason}", directory.display())));
-    DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(directory)
-        .map_err(|error| failed("create the directory", error))?;
+/// Creates the directory of a store for this user alone, if it is missing.
+pub(crate) fn create_directory(directory: &Path) -> Result<()> {
+    let created = DirBuilder::new().recursive(true).mode(0o700).create(directory);
+    created.map_err(|error| {
+        Failure::io_with_advice("create the directory", directory, error, &advice_for_access(directory))
+    })
+}
 
+/// Checks that a directory can keep locks.
+pub(crate) fn check_directory(directory: &Path) -> Result<Access> {
+    let failed = |action, error| Failure::io_with_advice(action, directory, error, &advice_for_access(directory));
+    let refused = |reason| Err(Failure::new(ErrorKind::Rejected, format!("`{}` {reason}", directory.display())));
     let file_system = statfs(directory).map_err(|error| failed("examine", error.into()))?.filesystem_type().0 as u32;
     if FILE_SYSTEMS.iter().all(|(_, known)| *known != file_system) {
         return refused(format!(
@@ -121,12 +114,6 @@ pub(crate) fn prepare(directory: &Path, is_private: bool) -> Result<Access> {
         ));
     }
     let found = fs::metadata(directory).map_err(|error| failed("examine", error))?;
-    if is_private && found.uid() != geteuid().as_raw() {
-        return refused(format!("belongs to user {}, not to this user; change its owner with `chown`", found.uid()));
-    }
-    if is_private && found.mode() & WRITABLE_BY_GROUP_OR_OTHERS != 0 {
-        return refused("can be changed by other users; make it private with `chmod 700`".to_owned());
-    }
     if found.mode() & STICKY != 0 {
         return refused("has the sticky bit, like `/tmp`; give the locks their own directory".to_owned());
     }
@@ -136,14 +123,7 @@ pub(crate) fn prepare(directory: &Path, is_private: bool) -> Result<Access> {
 }
 
 /// How this user gets access to the directory of a store. No command is recursive, because the path may be mistaken.
-pub(crate) fn advice_for_access(directory: &Path, is_private: bool) -> String {
-    if is_private {
-        // The default directory excludes no other user. `install` would change a directory that others already share.
-        return "for several users, name another directory in all clients, which root creates with `test ! -e \
-                /var/lib/hasp && install -d -m 2770 -g GROUP /var/lib/hasp`, or for this user alone, create the \
-                default directory as root, make this user its owner, and let it enter each directory above"
-            .to_owned();
-    }
+pub(crate) fn advice_for_access(directory: &Path) -> String {
     let path = format!("'{}'", directory.display().to_string().replace('\'', r"'\''"));
     let remedy = match fs::metadata(directory) {
         Ok(found) if found.mode() & WRITABLE_BY_GROUP != 0 => {

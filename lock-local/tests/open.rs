@@ -30,6 +30,15 @@ async fn a_directory_that_cannot_keep_locks_is_refused_by_its_name() {
 }
 
 #[tokio::test]
+async fn a_relative_path_is_refused_with_the_absolute_one() {
+    for path in ["locks", "local:/var/lib/hasp"] {
+        let error = Local::open(path).await.unwrap_err();
+        let absolute = std::env::current_dir().unwrap().join(path).display().to_string();
+        assert!(error.kind() == ErrorKind::InvalidInput && error.to_string().contains(&absolute), "{error}");
+    }
+}
+
+#[tokio::test]
 async fn an_invalid_option_is_refused_by_its_name() {
     let temporary = tempfile::tempdir().unwrap();
     for (options, name) in [

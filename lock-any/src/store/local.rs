@@ -13,8 +13,7 @@ use crate::store::url::Url;
 /// The directory, and how the locks are named there.
 #[derive(Clone)]
 pub struct Local {
-    /// `None` for the default directory.
-    pub folder: Option<PathBuf>,
+    pub folder: PathBuf,
     options: Options,
 }
 
@@ -36,9 +35,6 @@ impl Local {
     }
 
     pub(super) async fn connect(&self) -> Result<Arc<dyn Backend>> {
-        Ok(Arc::new(match &self.folder {
-            Some(directory) => lock_local::Local::open_with(directory, self.options.clone()).await?,
-            None => lock_local::Local::open_default_with(self.options.clone()).await?,
-        }))
+        Ok(Arc::new(lock_local::Local::open_with(&self.folder, self.options.clone()).await?))
     }
 }

@@ -5,7 +5,7 @@
 mod libpq;
 mod scheme;
 
-use std::path::{self, PathBuf};
+use std::path::{self, Path, PathBuf};
 use std::time::Duration;
 
 use lock_core::Secrets;
@@ -27,7 +27,7 @@ const ENCODE: &str = "percent-encode special characters in the password (`%23` f
 const FORMS: &str = "write redis://HOST, redis+unix:///PATH, redis-cluster://HOST,HOST, \
                      redis-sentinel://HOST,HOST/MASTER, redlock:URL,URL,URL, etcd://HOST,HOST, \
                      zookeeper://HOST,HOST/PATH, postgres://HOST/DATABASE, mysql://HOST/DATABASE, \
-                     kubernetes:NAMESPACE, local or local:DIRECTORY";
+                     kubernetes:NAMESPACE or local:/PATH";
 
 /// The parameters for user and password in the URL of a socket, which has no place for them before the host.
 const USER: &str = "user";
@@ -324,9 +324,9 @@ impl Url {
         [&mut self.user].into_iter().chain(of_sentinels.map(|(_, value)| value))
     }
 
-    /// The directory of a local store, unless it is the default one.
-    pub fn folder(&self) -> Option<PathBuf> {
-        (!self.path.is_empty()).then(|| decoded_path(&self.path))
+    /// The directory of a local store.
+    pub fn folder(&self) -> PathBuf {
+        decoded_path(&self.path)
     }
 
     /// The URL of one Redis, with the same login.
@@ -395,7 +395,6 @@ impl Url {
         let socket_login = socket_login.filter(|(_, value)| has_login_in_parameters && !value.is_empty());
         let parameters = self.parameters.iter().map(|(name, value)| (&**name, value)).chain(socket_login);
         let separator = match self.scheme {
-            Scheme::Local if self.path.is_empty() => "",
             Scheme::Local | Scheme::Kubernetes => ":",
             _ => "://",
         };
@@ -436,21 +435,33 @@ fn as_written<'a>(what: &str, text: &'a str) -> &'a str {
     text
 }
 
-/// The path that follows `local`. It is made absolute, because the command of `hasp run` may change its working
-/// directory.
+/// The path that follows `local`. It must be absolute, so that it means the same locks for each user, and in each
+/// working directory.
 fn directory(address: &str) -> Result<String, String> {
-    let Some(directory) = address.strip_prefix(':').map(input::clean) else { return Ok(String::new()) };
+    let directory = address.strip_prefix(':').map_or_default(input::clean);
     if directory.is_empty() {
-        return refuse("names no directory after `local:`; write local:DIRECTORY, or local for the default one");
+        let problem = "names no directory; write local:/PATH, the same for all users of a lock";
+        #[cfg(feature = "local")]
+        if let Some(former) = lock_local::former_default_directory() {
+            return refuse(&format!(
+                "{problem}, or local:{} to keep the locks that this user has",
+                encoded_path(&former)
+            ));
+        }
+        return refuse(problem);
     }
     if directory.starts_with('~') {
         return refuse("has a `~` that no shell has expanded; write local:$HOME/DIRECTORY");
     }
     if directory.strip_prefix("//").is_some_and(|rest| !rest.starts_with('/')) {
-        return refuse("has `//` before its directory; write local:/PATH, or local:DIRECTORY in the working directory");
+        return refuse("has `//` before its directory; write local:/PATH");
     }
-    match path::absolute(decoded_path(directory)) {
-        Ok(directory) => Ok(percent_encode(directory.as_os_str().as_encoded_bytes(), PARAMETER).to_string()),
+    let written = decoded_path(directory);
+    match path::absolute(&written).map(|absolute| encoded_path(&absolute)) {
+        Ok(absolute) if written.is_absolute() => Ok(absolute),
+        Ok(absolute) => refuse(&format!(
+            "has a relative path, so each working directory would have its own locks; write local:{absolute}"
+        )),
         Err(error) => refuse(&format!("has a directory that cannot be found ({error}); write local:/PATH")),
     }
 }
@@ -464,6 +475,10 @@ fn namespace(address: &str) -> Result<String, String> {
         }
         namespace => Ok(namespace.to_owned()),
     }
+}
+
+fn encoded_path(path: &Path) -> String {
+    percent_encode(path.as_os_str().as_encoded_bytes(), PARAMETER).to_string()
 }
 
 fn decoded_path(text: &str) -> PathBuf {

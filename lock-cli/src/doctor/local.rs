@@ -4,7 +4,6 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use lock_local::Local;
 use nix::errno::Errno;
 use nix::sys::statfs::{OVERLAYFS_SUPER_MAGIC, TMPFS_MAGIC, statfs};
 use nix::unistd::{AccessFlags, eaccess};
@@ -20,34 +19,22 @@ pub(super) const STRATEGIES: &[Strategy] = &[Strategy {
 /// Directories that the system empties by itself.
 const TEMPORARY: [&str; 4] = ["/tmp", "/var/tmp", "/run", "/dev/shm"];
 
-pub(super) fn check(named: Option<&Path>, is_open: bool) -> Vec<Finding> {
+pub(super) fn check(directory: &Path, is_open: bool) -> Vec<Finding> {
     // A directory that could not be opened may be on a network file system that hangs.
     if !is_open {
         return Vec::new();
     }
-    let found = named.map_or_else(|| "the default folder of this user".to_owned(), |named| named.display().to_string());
-    let directory = || named.map_or_else(Local::default_folder, |named| Ok(named.to_owned())).map_err(io::Error::other);
-    let persistence = directory().and_then(|directory| persistence(&directory, found));
-    let permissions = directory().and_then(|directory| permissions(&directory));
+    let meaning = "only processes on this machine that use this directory exclude each other";
+    let persistence = persistence(directory).unwrap_or_else(|error| Finding::unchecked("persistence", error));
     vec![
-        topology(named),
-        persistence.unwrap_or_else(|error| Finding::unchecked("persistence", error)).unless("the directory is deleted"),
-        permissions.unwrap_or_else(|error| Finding::unchecked("rights", error)),
+        Finding::note("topology", "one machine", meaning).fix("for several machines, use a server"),
+        persistence.unless("the directory is deleted"),
+        permissions(directory).unwrap_or_else(|error| Finding::unchecked("rights", error)),
     ]
 }
 
-fn topology(named: Option<&Path>) -> Finding {
-    if named.is_some() {
-        let meaning = "only processes on this machine that use this directory exclude each other";
-        return Finding::note("topology", "one machine", meaning).fix("for several machines, use a server");
-    }
-    let meaning = "only this user's processes on this machine exclude each other, because each user, \
-                   including root, has a separate directory";
-    let fix = "for several users, name a shared directory as local:DIRECTORY, and for several machines, use a server";
-    Finding::note("topology", "one machine", meaning).fix(fix)
-}
-
-fn persistence(directory: &Path, found: String) -> io::Result<Finding> {
+fn persistence(directory: &Path) -> io::Result<Finding> {
+    let found = directory.display().to_string();
     let real = directory.canonicalize()?;
     let file_system = statfs(directory)?.filesystem_type();
     let on_disk = "use a directory on a disk, such as one below /var/lib";
@@ -113,18 +100,5 @@ fn unless_gone<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         result => result.map(Some),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// A test of the program would need the default directory, which is in the user's home.
-    #[test]
-    fn only_the_default_directory_is_said_to_exclude_no_other_user() {
-        let is_for_one_user = |named| format!("{:?}", topology(named)).contains("only this user's processes");
-        assert!(is_for_one_user(None));
-        assert!(!is_for_one_user(Some(Path::new("/var/lib/hasp"))));
     }
 }

@@ -74,7 +74,7 @@ mod tests {
         ] {
             let command = Options::augment_args(Command::new("run"));
             let command = command.arg(Arg::new("json_log").long("json-log").action(ArgAction::SetTrue));
-            let matches = command.get_matches_from(format!("run k --store local {line} -- true").split(' '));
+            let matches = command.get_matches_from(format!("run k --store local:/locks {line} -- true").split(' '));
             assert_eq!(max_wait(&Options::from_arg_matches(&matches).unwrap()), expected, "{line}");
         }
     }

@@ -4,7 +4,7 @@ use clap::Arg;
 
 /// The options that `-h` shows, so that it fits 24 lines of 80 columns.
 const COMMON: [(&str, &str); 11] = [
-    ("url", "Such as redis://HOST or local"),
+    ("url", "redis://HOST, local:/PATH, ..."),
     ("wait", "Wait at most this long, then exit with 75"),
     ("no_wait", "Exit with 75 at once if the lock is held"),
     ("max_hold", "Stop the command within this time"),
@@ -40,7 +40,7 @@ Examples:
   hasp run --restart billing-leader -- ./daemon
 
   # without a server, and with the options of flock
-  hasp run --store local -n -E 0 deploy -c 'cd /srv/shop && git pull && make'
+  hasp run --store local:/var/lib/hasp -n -E 0 deploy -c 'git pull && make'
 
 Environment of the command:
   HASP_KEY               the name of the lock

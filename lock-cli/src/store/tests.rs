@@ -10,9 +10,8 @@ use crate::tests::seeded;
 
 /// One URL for each kind of store, and as `hasp` writes it again.
 const CLEAN: &[(&str, &str)] = &[
-    ("local", "local"),
     ("local:/var/lib/locks", "local:/var/lib/locks"),
-    ("local?prefix=jobs", "local?prefix=jobs"),
+    ("local:/locks?prefix=jobs", "local:/locks?prefix=jobs"),
     ("redis://a", "redis://a:6379"),
     ("rediss://u:p@a:1/2", "rediss://u:p@a:1/2"),
     ("redis://a?prefix=j:&strategy=fair", "redis://a:6379?prefix=j:&strategy=fair"),
@@ -81,8 +80,6 @@ fn the_forms_of_other_tools_lead_to_the_same_store() {
     ] {
         assert_eq!(written(form), expected, "{form:?}");
     }
-    let here = env::current_dir().unwrap();
-    assert_eq!(read("local:locks").unwrap().urls[0].folder().unwrap(), here.join("locks"));
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::fs;
 use lock_testkit::TempFolder;
 use nix::sys::signal::Signal;
 
-use crate::program::{Running, hasp, outcome, run, status};
+use crate::program::{Running, hasp, outcome, program, run, status};
 use crate::servers::local_store;
 
 #[test]
@@ -37,12 +37,23 @@ fn a_lock_outlives_its_program_for_min_hold_until_it_is_taken_away() {
 }
 
 #[test]
-fn a_relative_directory_stays_the_same_for_a_command_that_leaves_it() {
+fn a_relative_directory_is_refused_with_the_url_that_keeps_its_locks() {
     let directory = TempFolder::new("hasp-local?%41 ").unwrap();
-    let mut command = hasp("local:locks", "run job -c");
-    let ended = outcome(command.arg("cd / && hasp status --exit-code job").current_dir(directory.path()));
-    assert_eq!(ended.code, 0, "{ended:?}");
+    let refused = outcome(hasp("local:locks", "run job -- true").current_dir(directory.path()));
+    assert!(refused.code == 64 && !directory.path().join("locks").exists(), "{refused:?}");
+    let (_, store) = refused.messages.trim_end().rsplit_once("write ").unwrap();
+    assert_eq!(run(store, "run job -- true").code, 0);
     assert!(directory.path().join("locks").is_dir());
+}
+
+#[test]
+fn a_url_without_a_directory_is_refused_with_the_former_one() {
+    let home = outcome(program("sh").args(["-c", r#"getent passwd "$(id -u)" | cut -d: -f6"#])).output;
+    let former = format!("local:{}/.local/state/hasp/locks ", home.trim_end());
+    for store in ["local", "local?prefix=jobs"] {
+        let refused = outcome(hasp(store, "status job").env("HOME", "/elsewhere"));
+        assert!(refused.code == 64 && refused.messages.contains(&former), "{refused:?}");
+    }
 }
 
 #[test]

@@ -9,7 +9,7 @@ use crate::program::{Outcome, outcome, program, run};
 /// Ann has no group in common with Bob and Cat, who are in the group 61000. Only root can act as them, so for another
 /// user all three are that user.
 const USERS: &str = r#"
-    export HASP_STORE=local:locks
+    export HASP_STORE="local:$PWD/locks"
     if [ "$(id -u)" = 0 ]; then
         ANN=61001 GROUP=61000
         ann="setpriv --reuid 61001 --regid 61001 --clear-groups"
@@ -98,7 +98,7 @@ fn doctor_finds_the_locks_from_before_a_directory_was_shared_and_its_advice_shar
 #[test]
 fn the_error_for_a_directory_without_access_has_the_command_that_gives_it() {
     let machine = Machine::new();
-    let store = r#"export HASP_STORE="local:it's locks/ours";"#;
+    let store = r#"export HASP_STORE="local:$PWD/it's locks/ours";"#;
     // The modes also deny access to an owner that is not root.
     let missing = r#"mkdir -m 555 "it's locks""#;
     let used = r#"mkdir -m 755 "it's locks"; ./hasp run job -- true; chmod 500 "it's locks/ours""#;

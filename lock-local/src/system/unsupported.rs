@@ -29,15 +29,19 @@ pub(crate) fn uptime_offset() -> Result<i64> {
     unsupported()
 }
 
-pub(crate) fn home() -> Result<PathBuf> {
-    unsupported()
+pub(crate) fn home() -> Option<PathBuf> {
+    None
 }
 
 pub(crate) fn open(_: &mut OpenOptions, _: &Path) -> io::Result<File> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
-pub(crate) fn prepare(_: &Path, _is_private: bool) -> Result<Access> {
+pub(crate) fn create_directory(_: &Path) -> Result<()> {
+    unsupported()
+}
+
+pub(crate) fn check_directory(_: &Path) -> Result<Access> {
     unsupported()
 }
 

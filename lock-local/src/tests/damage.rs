@@ -78,14 +78,17 @@ fn other_files_in_the_directory_are_left_alone() {
 }
 
 #[test]
-fn after_the_directory_is_deleted_the_holder_has_lost_and_all_clients_agree_again() {
+fn after_the_directory_is_deleted_the_holder_has_lost_and_no_running_client_takes_its_lock() {
     let store = Store::new();
     let first = store.hold("key");
     fs::remove_dir_all(&store.directory.path).unwrap();
     pass(Duration::from_millis(1));
-    assert!(store.hold("key").token > first.token);
+    let error = error_of(protocol::acquire(&store.directory, &first.claim, TTL));
+    assert!(error.is_temporary() && error.to_string().contains("was deleted"), "{error}");
     assert!(!store.renew(&first, TTL));
-    let new_client = Directory::open(&store.directory.path, false, Options::new()).unwrap();
+
+    let new_client = Directory::open(&store.directory.path, Options::new()).unwrap();
+    assert!(store.hold("key").token > first.token);
     assert_eq!(protocol::acquire(&new_client, &first.claim, TTL).unwrap().token(), None);
 }
 

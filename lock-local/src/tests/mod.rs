@@ -88,7 +88,7 @@ impl Store {
     fn new() -> Self {
         TIME.set(Some(START));
         let temporary = tempfile::tempdir_in("/dev/shm").unwrap();
-        Self { directory: Directory::open(temporary.path(), false, Options::new()).unwrap(), _temporary: temporary }
+        Self { directory: Directory::open(temporary.path(), Options::new()).unwrap(), _temporary: temporary }
     }
 
     fn entry(&self, key: &str) -> Entry {

@@ -26,32 +26,20 @@ fn everything_in_a_directory_gets_its_owner_and_its_mode() {
 }
 
 #[test]
-fn the_default_directory_must_be_private() {
+fn a_new_directory_is_private() {
     let temporary = tempfile::tempdir().unwrap();
     let directory = temporary.path().join("state/locks");
-    let open = |directory: &Path| Directory::open(directory, true, Options::new());
-    open(&directory).unwrap();
+    Directory::open(&directory, Options::new()).unwrap();
     assert_eq!(fs::metadata(&directory).unwrap().mode() & 0o777, 0o700);
-
-    set_mode(&directory, 0o770);
-    assert!(error_of(open(&directory)).to_string().contains("can be changed by other users"));
-
-    set_mode(&directory, 0o700);
-    // Only root can give a directory away. For every other user, the parent of the temporary directory is foreign.
-    let foreign =
-        if chown(&directory, Some(1), None).is_ok() { &directory } else { temporary.path().parent().unwrap() };
-    assert!(error_of(open(foreign)).to_string().contains("belongs to user"));
 }
 
 #[test]
 fn the_advice_for_access_takes_no_locks_away_from_other_users() {
     let temporary = tempfile::tempdir().unwrap();
-    let advice = |is_private| crate::system::advice_for_access(temporary.path(), is_private);
-    assert!(advice(true).starts_with("for several users") && advice(true).contains("`test ! -e"), "{}", advice(true));
-
+    let advice = || crate::system::advice_for_access(temporary.path());
     set_mode(temporary.path(), 0o755);
-    assert!(advice(false).contains("chgrp") && !advice(false).contains(" -R"), "{}", advice(false));
+    assert!(advice().contains("chgrp") && !advice().contains(" -R"), "{}", advice());
 
     set_mode(temporary.path(), 0o2770);
-    assert!(advice(false).contains("its other users have") && !advice(false).contains("chgrp"), "{}", advice(false));
+    assert!(advice().contains("its other users have") && !advice().contains("chgrp"), "{}", advice());
 }

@@ -37,16 +37,14 @@ fn main() {
     match arguments.iter().map(String::as_str).collect::<Vec<_>>()[1..] {
         ["--contend", directory] => block_on(contender::contend(Path::new(directory))),
         ["--release-later", directory] => block_on(release_later(directory)),
-        ["--default-directory"] => print!("{:?}", Local::default_folder()),
         _ => libtest_mimic::run(&Arguments::from_args(), trials()).exit(),
     }
 }
 
 fn trials() -> Vec<Trial> {
-    let tests: [(&str, fn()); 3] = [
+    let tests: [(&str, fn()); 2] = [
         ("scale::eight_processes_that_are_stopped_and_killed_exclude_each_other", stops_and_kills),
         ("a_lock_that_is_released_with_a_delay_outlives_its_process", delayed_release),
-        ("the_default_directory_does_not_depend_on_the_environment", default_directory),
     ];
     let trial = |(name, test): (&str, fn())| {
         Trial::test(name, move || {
@@ -124,15 +122,6 @@ async fn release_later(directory: &str) {
     };
     hold.await.expect("the lock is free");
     raise(Signal::SIGKILL).expect("a process can end itself");
-}
-
-fn default_directory() {
-    let elsewhere = ["HOME", "TMPDIR", "XDG_RUNTIME_DIR", "XDG_STATE_HOME", "USER"].map(|name| (name, "/elsewhere"));
-    for variables in [&elsewhere[..], &[]] {
-        let output = this_program().arg("--default-directory").env_clear().envs(variables.iter().copied()).output();
-        let printed = output.expect("the process starts").stdout;
-        assert_eq!(String::from_utf8_lossy(&printed), format!("{:?}", Local::default_folder()));
-    }
 }
 
 async fn open(directory: &Path) -> lock_core::Result<Local> {

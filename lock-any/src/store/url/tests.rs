@@ -106,6 +106,8 @@ fn an_unusable_url_is_explained_without_its_password() {
         ("redis://a?strategy=fair?password=hunter2", "separate parameters by"),
         ("memory:?password=hunter2", "more than `memory:`"),
         ("redis://a?password=my&hunter2=1&hunter2=2", "twice"),
+        ("local", "names no directory"),
+        ("local:locks", "has a relative path"),
         ("local:", "names no directory"),
         ("local:~/locks", "write local:$HOME/DIRECTORY"),
         ("local://locks", "has `//` before its directory"),
