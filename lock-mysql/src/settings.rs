@@ -27,7 +27,7 @@ const SESSION: &str = "\
 const VARIABLES: &str = "\
     SHOW VARIABLES WHERE Variable_name IN ('version', 'read_only', 'innodb_read_only', 'log_bin', 'binlog_format',
         'sync_binlog', 'innodb_flush_log_at_trx_commit', 'wsrep_on', 'group_replication_single_primary_mode',
-        'gtid_slave_pos');
+        'group_replication_group_name', 'gtid_slave_pos');
     SHOW GLOBAL STATUS WHERE Variable_name IN ('Slaves_running', 'Slave_heartbeat_period',
         'Rpl_semi_sync_master_status', 'Rpl_semi_sync_source_status')";
 
@@ -50,6 +50,8 @@ pub enum Role {
     Replica,
     /// It has had a source, but does not follow it now. It may have been promoted.
     StoppedReplica,
+    /// It is set up for Group Replication, but is not online in its group.
+    OutsideGroup,
     /// This user may not ask.
     #[default]
     Hidden,
@@ -121,18 +123,11 @@ impl Settings {
         let lossy = self.lossy_setting().map(|setting| {
             format!("has {setting}, so after a crash it may grant a lock that is still held; set this to 1")
         });
-        let role = match self.role {
-            Role::StoppedReplica => Some(
-                "may be a replica that has stopped, whose source grants the same locks; if it is the primary, run \
-                 RESET REPLICA ALL",
-            ),
-            Role::Hidden => Some(
-                "does not tell this user whether it is a replica, whose source would grant the same locks; run \
-                 GRANT REPLICATION CLIENT ON *.* TO this user, or on MariaDB GRANT REPLICA MONITOR",
-            ),
-            Role::Primary | Role::Replica => None,
-        };
-        lossy.into_iter().chain(role.map(str::to_owned)).collect()
+        let hidden = (self.role == Role::Hidden).then_some(
+            "does not tell this user whether it is a replica, whose source would grant the same locks; run GRANT \
+             REPLICATION CLIENT ON *.* TO this user, or on MariaDB GRANT REPLICA MONITOR",
+        );
+        lossy.into_iter().chain(hidden.map(str::to_owned)).collect()
     }
 
     /// Why the locks refuse this server, and what to do about it.
@@ -159,9 +154,22 @@ impl Settings {
         if self.is_on("read_only") || self.is_on("innodb_read_only") {
             return Err(Cause::ReadOnly.into());
         }
-        if self.role == Role::Replica {
-            let advice = "connect to the primary; if this is the primary, stop its replication from other servers";
-            return refuse(Unavailable, "is a writable replica, so its source may grant the same locks", advice);
+        match self.role {
+            Role::Primary | Role::Hidden => {}
+            Role::Replica => {
+                let advice = "connect to the primary; if this is the primary, stop its replication from other servers";
+                return refuse(Unavailable, "is a writable replica, so its source may grant the same locks", advice);
+            }
+            Role::StoppedReplica => {
+                let advice = "connect to the primary; if this server was promoted, run RESET REPLICA ALL, or for a \
+                              named source on MariaDB RESET REPLICA 'NAME' ALL";
+                return refuse(Unavailable, "is a stopped replica, so its source may grant the same locks", advice);
+            }
+            Role::OutsideGroup => {
+                let advice = "connect to the primary, or run START GROUP_REPLICATION; if the group no longer exists, \
+                              run UNINSTALL PLUGIN group_replication";
+                return refuse(Unavailable, "is outside its replication group, which may grant the same locks", advice);
+            }
         }
         if self.is_on("log_bin") && self.get("binlog_format") == Some("STATEMENT") {
             let problem = "has binlog_format=STATEMENT, so its replicas would decide again who gets a lock";
@@ -172,7 +180,7 @@ impl Settings {
 
     /// Refuses a table that is missing, or that somebody has defined differently.
     pub(crate) fn check_table(&self) -> Result<(), Failure> {
-        const ADVICE: &str = "stop the clients and drop the table, so that it is created again, or use another prefix";
+        const ADVICE: &str = "stop the clients, drop the table and migrate again, or use another prefix";
 
         let definition = self.table.clone().unwrap_or_else(|| Err(Cause::NoTable.into()))?;
         let has = |part| definition.contains(part);
@@ -205,6 +213,9 @@ fn lets_names_collide(line: &str) -> bool {
 
 /// Asks the server whether it has a source. That needs a permission, without which only MariaDB tells a little.
 async fn role(connection: &mut MySqlConnection, settings: &Settings) -> Result<Role, Failure> {
+    if is_outside_group(connection, settings).await? {
+        return Ok(Role::OutsideGroup);
+    }
     let running_sources = settings.get("Slaves_running");
     let (sql, prefix) = match running_sources {
         Some(_) => ("SHOW ALL SLAVES STATUS", "Slave"),
@@ -225,6 +236,21 @@ async fn role(connection: &mut MySqlConnection, settings: &Settings) -> Result<R
             None | Some("0") => Role::Hidden,
             Some(_) => Role::Replica,
         }),
+    }
+}
+
+/// A member that restarts without joining its group is writable, and shows no source.
+async fn is_outside_group(connection: &mut MySqlConnection, settings: &Settings) -> Result<bool, Failure> {
+    /// `ER_CANT_INITIALIZE_UDF`
+    const NOT_ONLINE: u16 = 1123;
+
+    if settings.get("group_replication_group_name").is_none_or(str::is_empty) {
+        return Ok(false);
+    }
+    // This function works only on a member that is online. Unlike the list of members, it needs no permission.
+    match connection.execute("SELECT group_replication_get_communication_protocol()").await.map_err(Failure::from) {
+        Err(failure) if failure.is_broken() => Err(failure),
+        answer => Ok(answer.is_err_and(|failure| failure.number() == Some(NOT_ONLINE))),
     }
 }
 
@@ -252,15 +278,18 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_may_be_a_replica_is_never_accepted_silently() {
-        let is_silent = |role| {
+    fn a_server_that_may_be_a_replica_is_refused_unless_its_role_is_hidden() {
+        let settings = |role| {
             let variables = [("innodb_flush_log_at_trx_commit".into(), "1".into())].into();
-            let settings = Settings { variables, role, table: None };
-            settings.check_server().is_ok() && settings.warnings().is_empty()
+            Settings { variables, role, table: None }
         };
-        assert!(is_silent(Role::Primary));
-        for role in [Role::Replica, Role::StoppedReplica, Role::Hidden] {
-            assert!(!is_silent(role), "{role:?}");
+        for (role, warnings) in [(Role::Primary, 0), (Role::Hidden, 1)] {
+            assert_eq!((settings(role).refusal(), settings(role).warnings().len()), (None, warnings));
+        }
+        for (role, statement) in
+            [(Role::StoppedReplica, "RESET REPLICA ALL"), (Role::OutsideGroup, "START GROUP_REPLICATION")]
+        {
+            assert!(settings(role).refusal().is_some_and(|(_, advice)| advice.contains(statement)), "{role:?}");
         }
     }
 }

@@ -33,19 +33,17 @@ pub(super) async fn check(store: &MySql) -> Vec<Finding> {
 
 fn topology(settings: &Settings) -> Finding {
     const CHECK: &str = "topology";
-    const EVENT: &str = "another server grants it";
 
     if let Some((problem, fix)) = settings.refusal() {
-        return Finding::danger(CHECK, "refused", format!("this server {problem}")).unless(EVENT).fix(fix);
+        return Finding::danger(CHECK, "refused", format!("this server {problem}"))
+            .unless("another server grants it")
+            .fix(fix);
     }
-    match settings.role() {
-        Role::Primary => Finding::ok(CHECK, "primary", "while it is down, no lock can be acquired or renewed"),
-        Role::Hidden => Finding::unchecked(CHECK, "this user cannot see whether the server is a writable replica")
-            .fix("give the user REPLICATION CLIENT, or on MariaDB REPLICA MONITOR, and set read_only on all replicas"),
-        _ => Finding::danger(CHECK, "stopped replica", "its source may grant the same locks")
-            .unless(EVENT)
-            .fix("if it is the primary, run RESET REPLICA ALL"),
+    if settings.role() == Role::Hidden {
+        return Finding::unchecked(CHECK, "this user cannot see whether the server is a writable replica")
+            .fix("give the user REPLICATION CLIENT, or on MariaDB REPLICA MONITOR, and set read_only on all replicas");
     }
+    Finding::ok(CHECK, "primary", "while it is down, no lock can be acquired or renewed")
 }
 
 fn persistence(settings: &Settings) -> Finding {
