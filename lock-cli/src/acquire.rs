@@ -53,6 +53,7 @@ pub(crate) struct AcquireOptions {
     #[arg(long, short, aliases = ["nonblock", "nb"])]
     no_wait: bool,
     /// Exit with this code instead of 75 if the lock is not obtained. With 0, a skipped job counts as a success.
+    /// A scheduled run that may have been missed on all machines still exits with 75.
     #[arg(long, short = 'E', value_name = "CODE")]
     conflict_exit_code: Option<u8>,
     /// The holder's name, which `hasp status` and waiters show. The default is the name of the program.
@@ -182,10 +183,9 @@ impl AcquireOptions {
     /// Applies `-E` to the outcome of the program. A command that itself exits with 75 keeps its code.
     pub(crate) fn with_conflict_code(&self, outcome: Result<u8, Failure>) -> Result<u8, Failure> {
         match (outcome, self.conflict_exit_code) {
-            (Err(failure), Some(code)) if failure.code == NOT_OBTAINED => {
-                if !failure.is_silent() {
-                    tracing::info!("{failure}");
-                }
+            // The silent one is a scheduled run that was missed, which is no conflict but a failure.
+            (Err(failure), Some(code)) if failure.code == NOT_OBTAINED && !failure.is_silent() => {
+                tracing::info!("{failure}");
                 Ok(code)
             }
             (outcome, _) => outcome,

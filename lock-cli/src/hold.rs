@@ -74,7 +74,7 @@ pub(crate) struct Options {
 
 pub(crate) fn run(options: &Options) -> Result<u8, Failure> {
     let mut store = options.acquire.fit(options.store.read()?);
-    key::check_to_hold(&options.key);
+    key::check(&options.key);
     if options.ignore_signals {
         if !input_can_close() {
             return Err(Failure::usage(

@@ -14,14 +14,6 @@ pub(crate) fn check(key: &LockKey) {
     input::warn_of_extras("the key", key.as_str());
 }
 
-/// As [`check`], for a key that is about to be acquired.
-pub(crate) fn check_to_hold(key: &LockKey) {
-    check(key);
-    if let Some(run) = recorded_run(key) {
-        tracing::warn!("the key `{key}` names a record, so {run} is skipped while it is held; use another key");
-    }
-}
-
 /// If `key` is the key of a record, describes its run for a message.
 pub(crate) fn recorded_run(key: &LockKey) -> Option<String> {
     key.as_str().rsplit_once(RECORD_SEPARATOR).map(|(key, id)| format!("the run `{id}` of `{key}`"))

@@ -56,9 +56,6 @@ pub struct Lock {
 
 impl Lock {
     pub(crate) fn new(handle: &Arc<KeeperRef>, key: LockKey) -> Self {
-        if key.as_str().contains(once::SEPARATOR) {
-            handle.driver.report.names_record(&key);
-        }
         Self { lease: handle.driver.options.lease, handle: Arc::clone(handle), key, owner: None, mode: Mode::Exclusive }
     }
 

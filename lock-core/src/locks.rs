@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::backend::{Backend, Inspection};
+use crate::cli::RECORD_SEPARATOR;
 use crate::driver::{Driver, KeeperRef, Shutdown};
-use crate::{Lock, LockKey, LockSet, Mode, Options, Release, Result};
+use crate::{ErrorKind, Lock, LockKey, LockSet, Mode, Options, Release, Result};
 
 /// The locks in one store, and the entry point of this crate. Cheap to clone; all clones share one keeper, the
 /// background task that renews leases and sends releases.
@@ -65,9 +66,15 @@ impl Locks {
     ///
     /// # Errors
     ///
-    /// [`ErrorKind::InvalidInput`](crate::ErrorKind::InvalidInput) if `name` is not a valid [`LockKey`].
+    /// [`ErrorKind::InvalidInput`] if `name` is not a valid [`LockKey`], or contains `#hasp-once:`, which is reserved
+    /// for [the records of runs](crate::Once).
     pub fn lock(&self, name: impl AsRef<str>) -> Result<Lock> {
-        Ok(Lock::new(&self.handle, LockKey::new(name)?))
+        let key = LockKey::new(name)?;
+        if key.as_str().contains(RECORD_SEPARATOR) {
+            let message = format!("`{RECORD_SEPARATOR}` is reserved for the records of runs; use another key");
+            return Err(self.handle.driver.error(ErrorKind::InvalidInput, "lock", message).with_key(&key));
+        }
+        Ok(Lock::new(&self.handle, key))
     }
 
     /// Returns a lock that at most `permits` guards hold together, in all processes. No I/O.

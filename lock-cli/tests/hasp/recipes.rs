@@ -126,9 +126,9 @@ fn each_cron_job_runs_once_when_the_clocks_change() {
         let (directory, store) = local_store();
         for time in times {
             let script = line.replace("$(date", &format!("$(TZ=CET-1CEST,M3.5.0,M10.5.0/3 date -d {time}"));
-            for code in [0, 75] {
-                let ended = outcome(&mut bash(&directory, &store, &format!("{script} -- true")));
-                assert_eq!((ended.code, &*ended.messages), (code, ""), "{script}");
+            for (code, output) in [(0, "ran\n"), (if line.contains("-E 0") { 0 } else { 75 }, "")] {
+                let ended = outcome(&mut bash(&directory, &store, &format!("{script} -- echo ran")));
+                assert_eq!((ended.code, &*ended.output, &*ended.messages), (code, output, ""), "{script}");
             }
         }
     }

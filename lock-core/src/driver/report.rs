@@ -92,13 +92,6 @@ impl Reporter {
         tracing::warn!(%key, backend, "blocking work has not returned; an election or a run waits for it");
     }
 
-    /// Reports an ordinary lock with the key of a record.
-    pub(crate) fn names_record(&self, key: &LockKey) {
-        let key = self.key(key);
-        let backend = self.backend.name();
-        tracing::warn!(%key, backend, "a lock has the key of a record; that run is skipped while the lock is held");
-    }
-
     /// Reports the answer to a renewal of a lock that is still held. `remaining` is what was left of the lease when the
     /// answer arrived, and `ttl` is its new length.
     pub(super) fn renewed(&self, key: &LockKey, remaining: Duration, ttl: Duration) {

@@ -143,18 +143,6 @@ async fn a_release_that_is_repeated_or_late_reveals_no_loss() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_an_ordinary_lock_with_the_key_of_a_record_is_a_warning() {
-    let log = Log::new(Level::WARN);
-    let _default = log.start();
-    let locks = locks(&Store::new());
-    let once = locks.lock("job").unwrap().once("1", TTL).unwrap();
-    assert!(once.record().await.unwrap());
-    let _ordinary = locks.lock(once.record_key()).unwrap();
-    let lines = log.take();
-    assert!(lines.len() == 1 && lines[0].contains("the key of a record"), "{lines:?}");
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_panic_of_the_backend_is_logged_with_its_message() {
     let log = Log::new(Level::WARN);
     let _default = log.start();

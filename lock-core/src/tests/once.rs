@@ -96,8 +96,10 @@ async fn a_record_is_no_ordinary_lock_and_no_other_record() {
     let store = Store::new();
     let locks = locks(&store);
     let _ordinary = locks.lock("issue#42").unwrap().acquire().await.unwrap();
-    for (key, id) in [("issue", "42"), ("a#b", "c"), ("a", "b#c"), ("a#hasp-once:b", "c"), ("a", "b")] {
-        assert!(locks.lock(key).unwrap().once(id, KEEP).unwrap().record().await.unwrap(), "{key} {id}");
+    for (key, id) in [("issue", "42"), ("a#b", "c"), ("a", "b#c"), ("a", "b")] {
+        let once = locks.lock(key).unwrap().once(id, KEEP).unwrap();
+        assert!(once.record().await.unwrap(), "{key} {id}");
+        assert_eq!(locks.lock(once.record_key()).unwrap_err().kind(), ErrorKind::InvalidInput);
     }
 }
 
