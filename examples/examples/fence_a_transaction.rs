@@ -64,7 +64,6 @@ async fn pay(State(instance): State<Arc<Instance>>, Path(order): Path<i64>) -> (
 async fn serve(name: &'static str, url: &str, provider: &Arc<Semaphore>) -> Result<SocketAddr, Failure> {
     let db = PgPool::connect(url).await?;
     let lease = Lease::from_pool(&db, LeaseOptions::new()).await?;
-    lease.migrate().await?; // every instance may do this
     let instance = Instance { name, db, locks: Locks::new(lease), provider: Arc::clone(provider) };
     let app = Router::new().route("/orders/{id}/pay", post(pay)).with_state(Arc::new(instance));
     let listener = TcpListener::bind("127.0.0.1:0").await?;
@@ -76,6 +75,7 @@ async fn serve(name: &'static str, url: &str, provider: &Arc<Semaphore>) -> Resu
 #[tokio::main]
 async fn main() -> Result<(), Failure> {
     let server = PostgresServer::start()?;
+    lock_any::migrate(&server.url()).await?; // only for a new database
     let db = PgPool::connect(&server.url()).await?;
     db.execute("CREATE TABLE orders (id bigint PRIMARY KEY, paid_through text); INSERT INTO orders VALUES (1)").await?;
     let slow = Arc::new(Semaphore::new(0));

@@ -35,6 +35,7 @@ async fn main() -> Result<(), Failure> {
         return first_holder(&url).await;
     }
     let server = PostgresServer::start()?;
+    lock_any::migrate(&server.url()).await?; // only for a new database
     let mut client = connect(&server.url()).await?;
     client.batch_execute("CREATE TABLE orders (id int, paid_by text); INSERT INTO orders VALUES (42)").await?;
 
@@ -72,7 +73,6 @@ async fn first_holder(url: &str) -> Result<(), Failure> {
 /// The locks have their own connections, so they need only the URL.
 async fn acquire(url: &str) -> Result<LockGuard, Failure> {
     let store = lock_postgres::Lease::connect(url).await?;
-    store.migrate().await?;
     let lock = Locks::new(store).lock("orders/42")?.with_lease(Lease::renewed(Duration::from_secs(4)));
     Ok(lock.acquire_within(Duration::from_secs(30)).await?)
 }

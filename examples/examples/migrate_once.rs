@@ -21,7 +21,6 @@ type Failure = Box<dyn std::error::Error + Send + Sync>;
 async fn start(url: String) -> Result<usize, Failure> {
     let db = PgPool::connect(&url).await?;
     let lease = Lease::from_pool(&db, LeaseOptions::new()).await?;
-    lease.migrate().await?; // the tables of the locks; several instances may do this at once
     let guard = Locks::new(lease).lock("migrations")?.acquire().await?;
 
     db.execute("CREATE TABLE IF NOT EXISTS migrations (step bigint PRIMARY KEY)").await?;
@@ -41,6 +40,7 @@ async fn start(url: String) -> Result<usize, Failure> {
 #[tokio::main]
 async fn main() -> Result<(), Failure> {
     let server = PostgresServer::start()?;
+    lock_any::migrate(&server.url()).await?; // only for a new database
     let instances = [(); 4].map(|()| tokio::spawn(start(server.url())));
     let mut steps = Vec::new();
     for instance in instances {

@@ -15,7 +15,9 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 
     let secrets = Secrets::new(Login::new().with_user("app").with_password("first"));
     let url = format!("postgres://{}/hasp", server.addr());
-    let locks = Connector::new(url).with_secrets(secrets.clone()).connect().await?;
+    let connector = Connector::new(url).with_secrets(secrets.clone());
+    connector.migrate().await?; // only for a new database
+    let locks = connector.connect().await?;
     let guard = locks.lock("orders/42")?.acquire().await?;
 
     server.query("ALTER ROLE app PASSWORD 'second'")?;

@@ -45,6 +45,7 @@ pub fn name_in_url(error: &Error) -> Option<&'static str> {
         Remedy::Prefix => "?prefix=TEXT",
         Remedy::Schema => "?schema=NAME",
         Remedy::Pooler => "?pooler=true",
+        Remedy::Migration => "`lock_any::migrate(url).await?` or `hasp migrate --store URL`",
         Remedy::Replicas => "?min-replicas",
         Remedy::Code => "",
         _ => return None,

@@ -111,6 +111,32 @@ impl Connector {
         lock_core::blocking::Locks::connect_with(self.read()?.open(), self.options)
     }
 
+    /// Creates or updates the tables of the locks, as [`migrate`](crate::migrate) does.
+    ///
+    /// # Errors
+    ///
+    /// As for [`migrate`](crate::migrate).
+    ///
+    /// # Cancel safety
+    ///
+    /// The tables may or may not have been created.
+    pub async fn migrate(&self) -> Result<()> {
+        self.read()?.migrate().await
+    }
+
+    /// Like [`migrate`](Self::migrate), for a program without async. It needs the feature `blocking`.
+    ///
+    /// # Errors
+    ///
+    /// As for [`migrate`](crate::migrate) and [`connect_blocking`](Self::connect_blocking).
+    #[cfg(feature = "blocking")]
+    pub fn migrate_blocking(&self) -> Result<()> {
+        let mut store = self.read()?;
+        // Only blocking locks can run a future without a runtime.
+        let migrating = async move { store.migrate().await.map(|()| lock_memory::Memory::new()) };
+        lock_core::blocking::Locks::connect(migrating)?.shutdown()
+    }
+
     fn read(&self) -> Result<Store> {
         let invalid =
             |message| without_password(Error::new(ErrorKind::InvalidInput, Effect::None, "store", "connect", message));
@@ -143,7 +169,15 @@ struct Store {
 
 impl Store {
     async fn open(mut self) -> Result<Arc<dyn Backend>> {
-        self.kind.connect().await.map_err(|error| without_password(advice::for_urls(error, &self.urls)))
+        self.kind.connect().await.map_err(|error| self.explain(error))
+    }
+
+    async fn migrate(&mut self) -> Result<()> {
+        self.kind.migrate().await.map(drop).map_err(|error| self.explain(error))
+    }
+
+    fn explain(&self, error: Error) -> Error {
+        without_password(advice::for_urls(error, &self.urls))
     }
 }
 

@@ -37,16 +37,33 @@ pub use lock_core::{
     Options, Owner, Release, Remedy, Result, Run, Secrets, Watch,
 };
 
-/// Connects to the store that `url` names, with the default options. In a database it creates missing tables.
+/// Connects to the store that `url` names, with the default options.
 ///
 /// # Errors
 ///
 /// `InvalidInput` if the URL cannot be used, or needs a feature that is not enabled. `Unavailable` if the store cannot
-/// be reached, and `Rejected` if it refuses the client. No error contains a password.
+/// be reached, and `Rejected` if it refuses the client, or is a database that needs [`migrate`]. No error contains a
+/// password.
 ///
 /// # Cancel safety
 ///
 /// Cancel safe: a connection that has been opened is closed.
 pub async fn connect(url: &str) -> Result<Locks> {
     Connector::new(url).connect().await
+}
+
+/// Creates or updates the tables of the locks, if `url` names PostgreSQL or MySQL. On other stores it only connects.
+///
+/// Call it when you set up a database, and after an upgrade of Hasp. **Do not call it at each start.** If the tables
+/// are dropped, their holders work on until their next renewal, and new tables would grant their locks again.
+///
+/// # Errors
+///
+/// As for [`connect`]. `Rejected` also if this user may not create or change the tables.
+///
+/// # Cancel safety
+///
+/// The tables may or may not have been created.
+pub async fn migrate(url: &str) -> Result<()> {
+    Connector::new(url).migrate().await
 }

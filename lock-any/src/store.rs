@@ -18,6 +18,8 @@ pub mod redis;
 pub mod redlock;
 mod regular;
 mod secrets;
+#[cfg(any(feature = "mysql", feature = "postgres"))]
+mod tables;
 mod tls;
 pub mod url;
 #[cfg(feature = "zookeeper")]
@@ -106,6 +108,18 @@ impl Kind {
         #[cfg(feature = "zookeeper")]
         if let Self::ZooKeeper(zookeeper) = self {
             zookeeper.fit_session(ttl);
+        }
+    }
+
+    /// Creates or updates the tables, and returns the names of what has changed. On a store without tables, it only
+    /// connects, and returns `None`.
+    pub async fn migrate(&mut self) -> Result<Option<Vec<String>>, Error> {
+        match self {
+            #[cfg(feature = "postgres")]
+            Self::Postgres(postgres) => postgres.migrate().await.map(Some),
+            #[cfg(feature = "mysql")]
+            Self::MySql(mysql) => mysql.migrate().await.map(Some),
+            _ => self.connect().await?.close().await.map(|()| None),
         }
     }
 

@@ -1,6 +1,7 @@
 //! The errors of `hasp`, and the exit codes that a script can rely on.
 
 use std::fmt;
+use std::sync::OnceLock;
 
 use lock_any::advice::{name_in_url, remedy, renamed};
 use lock_core::cli::{is_worth_retrying, may_need_new_login};
@@ -19,6 +20,9 @@ pub(crate) const LOST: u8 = 76;
 
 /// For [`is_worth_retrying`]: the store has accepted requests of this process before, so a refusal may pass.
 pub(crate) const HAS_WORKED: bool = true;
+
+/// The command that migrates the store of this process, in backticks.
+pub(crate) static MIGRATE_COMMAND: OnceLock<String> = OnceLock::new();
 
 /// An error that ends the program: one sentence that names the fix, and the exit code.
 #[derive(Clone, Debug)]
@@ -97,7 +101,7 @@ pub(crate) fn for_users(error: &Error) -> String {
         Remedy::WaitLimit => Some("--wait"),
         Remedy::Ttl => Some("--ttl"),
         Remedy::Login => Some("USER@HOST and --password-file"),
-        Remedy::Migration => Some("`hasp migrate`"),
+        Remedy::Migration => MIGRATE_COMMAND.get().map(String::as_str),
         Remedy::ForcedRelease => Some("`hasp unlock`"),
         _ => name_in_url(error),
     });

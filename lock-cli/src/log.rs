@@ -6,8 +6,9 @@
 
 mod sanitiser;
 
-use std::fmt;
-use std::io;
+use std::cell::RefCell;
+use std::collections::HashSet;
+use std::{fmt, io};
 
 use clap::Args;
 use lock_core::cli::{NO_DANGER, REFUSAL_TARGET};
@@ -18,7 +19,7 @@ use tracing_appender::non_blocking::{NonBlockingBuilder, WorkerGuard};
 use tracing_subscriber::filter::{LevelFilter, Targets, filter_fn};
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
-use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 
@@ -71,11 +72,30 @@ pub(crate) fn start(options: &LogOptions) -> WorkerGuard {
     if options.json_log {
         // Spans are left out, because the events repeat their fields.
         let json = printed.json().flatten_event(true).with_current_span(false).with_span_list(false);
-        json.with_target(false).finish().with(targets).with(dangers).init();
+        json.with_target(false).finish().with(targets).with(dangers).with(NoRepeats).init();
     } else {
-        printed.event_format(Sentence).finish().with(targets).with(dangers).init();
+        printed.event_format(Sentence).finish().with(targets).with(dangers).with(NoRepeats).init();
     }
     guard
+}
+
+/// Runs `attempts`, and prints each of their warnings only once.
+pub(crate) async fn without_repeats<T>(attempts: impl Future<Output = T>) -> T {
+    WARNINGS.scope(RefCell::default(), attempts).await
+}
+
+tokio::task_local! {
+    /// What has been printed inside [`without_repeats`].
+    static WARNINGS: RefCell<HashSet<Text>>;
+}
+
+struct NoRepeats;
+
+impl<S: Subscriber> Layer<S> for NoRepeats {
+    fn event_enabled(&self, event: &Event<'_>, _: Context<'_, S>) -> bool {
+        let is_new = |printed: &RefCell<HashSet<Text>>| printed.borrow_mut().insert(Text::of(event));
+        *event.metadata().level() != Level::WARN || WARNINGS.try_with(is_new).unwrap_or(true)
+    }
 }
 
 /// Prints an event as `hasp: MESSAGE (NAME: VALUE)`.
@@ -87,8 +107,7 @@ where
     N: for<'a> FormatFields<'a> + 'static,
 {
     fn format_event(&self, _: &FmtContext<'_, S, N>, mut writer: Writer<'_>, event: &Event<'_>) -> fmt::Result {
-        let mut text = Text::default();
-        event.record(&mut text);
+        let text = Text::of(event);
         write!(writer, "hasp: {}", text.message)?;
         if !text.fields.is_empty() {
             write!(writer, " ({})", text.fields.join(", "))?;
@@ -97,10 +116,18 @@ where
     }
 }
 
-#[derive(Default)]
+#[derive(Default, PartialEq, Eq, Hash)]
 struct Text {
     message: String,
     fields: Vec<String>,
+}
+
+impl Text {
+    fn of(event: &Event<'_>) -> Self {
+        let mut text = Self::default();
+        event.record(&mut text);
+        text
+    }
 }
 
 impl Visit for Text {

@@ -22,13 +22,13 @@ use lock_core::backend::Backend;
 use lock_core::cli::NO_DANGER;
 use lock_core::{Error, ErrorKind, Moment, Remedy};
 use tokio::time::sleep;
-use tracing::instrument::WithSubscriber;
 use tracing::subscriber::{NoSubscriber, with_default};
 
 pub(crate) use self::arguments::hide_password_in_arguments;
 pub(crate) use self::options::StoreOptions;
 use self::sources::{PASSWORD, SOURCES, STORE, Sources};
 use crate::failure::Failure;
+use crate::log::without_repeats;
 
 /// A store and the strategy that keeps the locks there.
 #[derive(Clone)]
@@ -68,10 +68,18 @@ impl Store {
     }
 
     /// Connects, or explains why that has failed.
-    ///
-    /// A password may really end with a space. So the login is cleaned only after the store has refused it as written.
     pub(crate) async fn connect(&mut self) -> Result<Arc<dyn Backend>, Failure> {
-        let mut connected = self.connect_as_written().await;
+        self.reach(Kind::connect).await
+    }
+
+    /// As [`Kind::migrate`], with the retries and the advice of [`connect`](Self::connect).
+    pub(crate) async fn migrate(&mut self) -> Result<Option<Vec<String>>, Failure> {
+        self.reach(Kind::migrate).await
+    }
+
+    /// A password may really end with a space. So the login is cleaned only after the store has refused it as written.
+    async fn reach<T>(&mut self, attempt: impl AsyncFn(&mut Kind) -> Result<T, Error>) -> Result<T, Failure> {
+        let mut connected = without_repeats(self.reach_as_written(&attempt)).await;
         if connected.as_ref().is_err_and(is_refused_login)
             && self.scheme() != Scheme::ZooKeeper
             && let Some(CleanedLogin { urls, extras }) = self.cleaned_login()
@@ -79,7 +87,7 @@ impl Store {
             let sources = self.sources.clone();
             let read = || Self::new(urls, self.is_redlock, self.limits, sources);
             let mut corrected_store = with_default(NoSubscriber::new(), read)?;
-            connected = corrected_store.connect_as_written().await;
+            connected = without_repeats(corrected_store.reach_as_written(&attempt)).await;
             if connected.is_ok() {
                 tracing::warn!(name: NO_DANGER, "{extras}, and the store accepts it only without that; correct it");
                 *self = corrected_store;
@@ -89,15 +97,14 @@ impl Store {
     }
 
     /// Retries an unreachable store until the connect timeout, because the store may be restarting.
-    async fn connect_as_written(&mut self) -> Result<Arc<dyn Backend>, Error> {
+    async fn reach_as_written<T>(&mut self, attempt: impl AsyncFn(&mut Kind) -> Result<T, Error>) -> Result<T, Error> {
         const FIRST_PAUSE: Duration = Duration::from_millis(50);
         const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 
         let give_up_at = Moment::now().saturating_add(self.limits.connect);
         let mut pause = FIRST_PAUSE;
-        let mut connected = self.kind.connect().await;
         loop {
-            match connected {
+            match attempt(&mut self.kind).await {
                 Err(error) if error.kind() == ErrorKind::Unavailable && give_up_at.remaining() > pause => {
                     tracing::debug!(%error, "the store cannot be reached; trying again");
                 }
@@ -105,8 +112,6 @@ impl Store {
             }
             sleep(pause).await;
             pause = LONGEST_PAUSE.min(pause * 2);
-            // The first attempt has reported each node that is down.
-            connected = self.kind.connect().with_subscriber(NoSubscriber::new()).await;
         }
     }
 
@@ -204,7 +209,9 @@ fn check_feature(scheme: Scheme) -> Result<(), String> {
     ];
 
     match scheme.feature() {
-        "memory" => Err("`memory:` would exclude no other process; write local for locks on this machine".to_owned()),
+        "memory" => {
+            Err("`memory:` would exclude no other process; write local:/PATH for locks on this machine".to_owned())
+        }
         feature if FEATURES.contains(&(feature, true)) => Ok(()),
         feature => Err(format!(
             "this hasp was built without the feature `{feature}`, which the URL of the store needs; install it again, \

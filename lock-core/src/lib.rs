@@ -47,6 +47,8 @@ mod process;
 mod release;
 mod runtime_thread;
 mod secrets;
+#[doc(hidden)]
+pub mod tables;
 mod takeable;
 #[cfg(test)]
 mod tests;

@@ -2,9 +2,15 @@
 
 use lock_core::Result;
 
-use crate::MySqlOptions;
 use crate::server::{Server, Source};
 pub use crate::settings::{Role, Settings};
+use crate::{MySql, MySqlOptions};
+
+/// Whether any request of this client has found its table.
+#[must_use]
+pub fn has_seen_tables(mysql: &MySql) -> bool {
+    mysql.table.presence.has_seen_tables()
+}
 
 /// Reads the settings of the server, even of one that the locks refuse.
 pub async fn settings(url: &str, options: &MySqlOptions) -> Result<Settings> {

@@ -135,7 +135,7 @@ impl Cause {
                 (Unavailable, problem, "check the network and the server's load".into())
             }
             Self::NoTable => {
-                let advice = Advice::about(Remedy::Migration, "create it with {`MySql::migrate`}, or check the prefix");
+                let advice = Advice::about(Remedy::Migration, "check the prefix, or create it with {`MySql::migrate`}");
                 (Rejected, "lacks the table of the locks".to_owned(), advice)
             }
             Self::NoToken => {

@@ -16,7 +16,6 @@ use lock_core::backend::{
     Backend, Claim, Exclusion, Expiry, Fencing, Grant, Guarantees, Inspection, NodeFailure, OwnerCheck, Renew, Renewal,
     Stop, Undone, WakeUp, async_trait,
 };
-use lock_core::cli::RECORD_SEPARATOR;
 use lock_core::{Error, FencingToken, LockKey, Release, Result};
 use sqlx::mysql::MySqlRow;
 use sqlx::{MySqlPool, Row};
@@ -41,8 +40,7 @@ const BUSY: u64 = 1;
 /// more while leases are about to end. The server keeps the old ones until it recovers.
 #[derive(Clone, Debug)]
 pub struct MySql {
-    table: Arc<Table>,
-    creates_table: bool,
+    pub(crate) table: Arc<Table>,
     guarantees: Guarantees,
 }
 
@@ -67,7 +65,6 @@ impl MySql {
                 claim = IF({is_free}, {id}, claim),
                 expires = IF({is_free} OR claim = {id}, GREATEST(expires, {NOW} + {micros}), expires)"
         );
-        table.check_dropped_leases(ttl)?;
         let Reply { sent_at, insert_id, .. } = table.send(Request::Write, sql).await?;
         let token = match insert_id {
             0 => return Err(Failure::from(Cause::NoToken).of_write()),
@@ -153,21 +150,12 @@ impl Backend for MySql {
         let invalid = |error: Error| error.with_key(&claim.key);
         claim.mode.check(self, "acquire").map_err(invalid)?;
         let ttl = self.guarantees.round_ttl(claim.lease.ttl(), NAME, "acquire").map_err(invalid)?;
-        let attempts = async {
-            match self.attempt(claim, ttl).await {
-                Err(failure) if self.is_dropped(&failure) => {
-                    self.table.check_dropped_leases(ttl)?;
-                    if !self.creates_table {
-                        return Err(failure);
-                    }
-                    self.table.open(true).await?;
-                    tracing::warn!("the table of the locks was gone, and has been created again");
-                    self.attempt(claim, ttl).await
-                }
-                answer => answer,
-            }
-        };
-        attempts.await.map_err(self.failed("acquire", &claim.key))
+        if let Some(too_soon) = self.table.presence.too_soon_for(claim, NAME) {
+            // A read shows whether the table is still missing, or missing again.
+            self.inspect(&claim.key).await?;
+            return Err(too_soon);
+        }
+        self.attempt(claim, ttl).await.map_err(self.failed("acquire", &claim.key))
     }
 
     async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
@@ -200,15 +188,8 @@ impl Backend for MySql {
     async fn inspect(&self, key: &LockKey) -> Result<Inspection> {
         let columns = format!("claim, token, label, expires - {NOW} AS remaining");
         let row = format!("name = {}", Hex(key.as_str().as_bytes()));
-        let found = match self.select(Request::Read, &columns, &row).await {
-            Ok(rows) => rows.first().map_or_else(|| Ok(Inspection::default()), inspection_of),
-            // The record of a run is gone with the table. So `once` goes on to its claim, which may create the table.
-            Err(failure) if self.is_dropped(&failure) && key.as_str().contains(RECORD_SEPARATOR) => {
-                Ok(Inspection::default())
-            }
-            Err(failure) => Err(failure),
-        };
-        found.map_err(|failure| self.failed_read("inspect", &failure).with_key(key))
+        let rows = self.select(Request::Read, &columns, &row).await.map_err(self.failed("inspect", key))?;
+        rows.first().map_or_else(|| Ok(Inspection::default()), inspection_of).map_err(self.failed("inspect", key))
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<LockKey>> {
@@ -216,7 +197,7 @@ impl Backend for MySql {
         let after = [prefix.as_bytes(), &[0xff]].concat();
         let range = format!("name >= {} AND name < {}", Hex(prefix.as_bytes()), Hex(&after));
         let rows =
-            self.select(Request::Read, "name", &range).await.map_err(|failure| self.failed_read("list", &failure))?;
+            self.select(Request::Read, "name", &range).await.map_err(|failure| self.table.explain(&failure, "list"))?;
         // A name that is no key was not written by a lock.
         Ok(rows.iter().filter_map(|row| LockKey::new(row.try_get_unchecked::<&str, _>("name").ok()?).ok()).collect())
     }
@@ -303,8 +284,12 @@ impl MySql {
         Self::open(Source::Pool(pool.clone()), options).await
     }
 
-    /// Creates the table if it is missing. Only that needs the permission `CREATE`. Several clients may call this at
-    /// the same time.
+    /// Creates the table if it is missing. Call it when you set up a database. Only that needs the permission `CREATE`.
+    /// Several clients may call it at once.
+    ///
+    /// **Do not call it at each start.** If the table is dropped, its holders work on until their next renewal, and a
+    /// new table would grant their locks again. So a client that has found its table dropped waits one ttl before it
+    /// takes a lock. This call ends that wait.
     ///
     /// # Errors
     ///
@@ -314,7 +299,7 @@ impl MySql {
     ///
     /// The table may or may not have been created.
     pub async fn migrate(&self) -> Result<()> {
-        self.table.open(true).await.map(drop).map_err(|failure| self.table.explain(&failure, "migrate"))
+        self.table.migrate().await.map_err(|failure| self.table.explain(&failure, "migrate"))
     }
 
     /// Returns the statement of [`migrate`](Self::migrate), for your own migration tool.
@@ -325,26 +310,19 @@ impl MySql {
 
     async fn open(source: Source, options: MySqlOptions) -> Result<Self> {
         let table = Table::new(options.table(), Pool::new(Server::new(source, &options)?, &options));
-        let lossy_setting =
-            table.open(options.migration).await.map_err(|failure| table.explain(&failure, "connect"))?;
+        let lossy_setting = table.open().await.map_err(|failure| table.explain(&failure, "connect"))?;
         let node_failure = if lossy_setting.is_some() { NodeFailure::LosesLocks } else { NodeFailure::KeepsLocks };
         let guarantees = Guarantees { node_failure, request_limit: options.request_limit, ..Self::GUARANTEES };
-        Ok(Self { table, creates_table: options.migration, guarantees })
+        Ok(Self { table, guarantees })
     }
 
     /// Whether a request has failed because the table is gone, and with it all locks.
     fn is_dropped(&self, failure: &Failure) -> bool {
-        failure.lacks_table() && self.table.was_dropped()
+        failure.lacks_table() && self.table.presence.has_seen_tables()
     }
 
     fn failed(&self, operation: &'static str, key: &LockKey) -> impl FnOnce(Failure) -> Error {
         move |failure| self.table.explain(&failure, operation).with_key(key)
-    }
-
-    /// A program that only reads must not end for a dropped table, because its restart might create the table at once.
-    fn failed_read(&self, operation: &'static str, failure: &Failure) -> Error {
-        let error = self.table.explain(failure, operation);
-        if self.is_dropped(failure) { error.temporary() } else { error }
     }
 }
 

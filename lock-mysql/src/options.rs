@@ -12,7 +12,7 @@ use crate::error::invalid;
 /// # async fn example() -> lock_core::Result<()> {
 /// use lock_mysql::{MySql, MySqlOptions};
 ///
-/// let options = MySqlOptions::new().with_prefix("jobs").with_migration(true);
+/// let options = MySqlOptions::new().with_prefix("jobs");
 /// let mysql = MySql::connect_with("mysql://app:password@db.internal/shop", options).await?;
 /// # Ok(())
 /// # }
@@ -23,9 +23,6 @@ pub struct MySqlOptions {
     /// The prefix of the table; `hasp` unless set, as in `hasp_lease`. It has 1 to 32 lower-case letters, digits and
     /// underscores, and does not begin with a digit.
     pub prefix: String,
-    /// Whether the client creates a missing table by itself; `false` unless set. The constructor does so at once. If
-    /// the table is dropped later, an acquisition creates it again when a lease like its own would have ended.
-    pub migration: bool,
     /// The request timeout; 1.5 s unless set, because the server may wait a second for a row. A request that is not
     /// answered in this time fails with unknown effect. Keep the timeout well below a third of the shortest ttl in use.
     ///
@@ -48,7 +45,6 @@ impl MySqlOptions {
     pub fn new() -> Self {
         Self {
             prefix: "hasp".to_owned(),
-            migration: false,
             request_limit: Self::REQUEST_TIMEOUT,
             is_request_limit_set: false,
             connect_limit: Duration::from_secs(10),
@@ -60,12 +56,6 @@ impl MySqlOptions {
     #[must_use]
     pub fn with_prefix(self, prefix: impl Into<String>) -> Self {
         Self { prefix: prefix.into(), ..self }
-    }
-
-    /// Sets [`migration`](field@Self::migration).
-    #[must_use]
-    pub fn with_migration(self, migration: bool) -> Self {
-        Self { migration, ..self }
     }
 
     /// Sets [`request_limit`](field@Self::request_limit).

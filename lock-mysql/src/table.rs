@@ -1,13 +1,14 @@
-//! The table: how it is created, how it stays small, and what it means that it is missing.
+//! The table: how it is created, and how it stays small.
 
 use std::fmt::{self, Write as _};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use lock_core::backend::timeout;
 use lock_core::cli::NO_DANGER;
-use lock_core::{Error, ErrorKind, Moment};
+use lock_core::tables::Presence;
+use lock_core::{Error, Moment};
 use sqlx::{Executor, Row};
 
 use crate::error::{Cause, Failure};
@@ -45,19 +46,12 @@ pub(crate) struct Table {
     name: String,
     pub(crate) pool: Arc<Pool>,
     grants: AtomicU32,
-    presence: Mutex<Presence>,
-}
-
-#[derive(Debug, Default)]
-struct Presence {
-    is_there: bool,
-    /// When this client has last found that the table was dropped.
-    dropped_at: Option<Moment>,
+    pub(crate) presence: Presence,
 }
 
 impl Table {
     pub(crate) fn new(name: String, pool: Arc<Pool>) -> Arc<Self> {
-        Arc::new(Self { name, pool, grants: AtomicU32::new(0), presence: Mutex::default() })
+        Arc::new(Self { name, pool, grants: AtomicU32::new(0), presence: Presence::default() })
     }
 
     /// Stored format, version 1. The columns are binary, because a collation may treat different keys as equal.
@@ -74,55 +68,44 @@ impl Table {
         )
     }
 
-    /// Logs in, creates the table if it is missing and `may_create` allows that, and cleans up.
-    pub(crate) async fn open(&self, may_create: bool) -> Result<Option<String>, Failure> {
-        let mut began_at = Moment::now();
-        let mut session = self.pool.server.log_in().await?;
-        // `IF NOT EXISTS` needs the permission to create even if the table exists.
-        if may_create && session.settings.check_table().is_err_and(|failure| failure.lacks_table()) {
-            self.create(session).await?;
-            began_at = Moment::now();
-            session = self.pool.server.log_in().await?;
-        }
+    /// Logs in, and cleans up if the table is there. Returns the setting with which a crash can undo a commit.
+    pub(crate) async fn open(&self) -> Result<Option<String>, Failure> {
+        let began_at = Moment::now();
+        let session = self.pool.server.log_in().await?;
         let lossy_setting = session.settings.lossy_setting();
         match self.pool.adopt(session, began_at, Arc::default()).await {
-            Ok(()) => self.presence().is_there = true,
-            Err(failure) if failure.lacks_table() && !may_create => return Ok(lossy_setting),
+            Ok(()) => self.presence.note_tables(),
+            Err(failure) if failure.lacks_table() => return Ok(lossy_setting),
             Err(failure) => return Err(failure),
         }
         self.clean_up().await;
         Ok(lossy_setting)
     }
 
+    /// Creates the table if it is missing, and checks it.
+    pub(crate) async fn migrate(&self) -> Result<(), Failure> {
+        let mut began_at = Moment::now();
+        let mut session = self.pool.server.log_in().await?;
+        // `IF NOT EXISTS` needs the permission to create even if the table exists.
+        if session.settings.check_table().is_err_and(|failure| failure.lacks_table()) {
+            self.create(session).await?;
+            began_at = Moment::now();
+            session = self.pool.server.log_in().await?;
+        }
+        self.pool.adopt(session, began_at, Arc::default()).await?;
+        self.presence.note_migration();
+        Ok(())
+    }
+
     pub(crate) async fn send(&self, request: Request, sql: String) -> Result<Reply, Failure> {
+        let began_at = Moment::now();
         let answer = self.pool.send(request, sql).await;
-        let mut presence = self.presence();
         match &answer {
-            Ok(_) => presence.is_there = true,
-            Err(failure) if failure.lacks_table() && presence.is_there => {
-                *presence = Presence { is_there: false, dropped_at: Some(Moment::now()) };
-            }
+            Ok(_) => self.presence.note_tables(),
+            Err(failure) if failure.lacks_table() => self.presence.note_missing(began_at),
             Err(_) => {}
         }
         answer
-    }
-
-    /// Whether this client has ever found that the table was dropped.
-    pub(crate) fn was_dropped(&self) -> bool {
-        self.presence().dropped_at.is_some()
-    }
-
-    /// Fails while a lease of `ttl` may have outlasted the table, even if another client has created it again.
-    pub(crate) fn check_dropped_leases(&self, ttl: Duration) -> Result<(), Failure> {
-        match self.presence().dropped_at {
-            Some(dropped_at) if !dropped_at.saturating_add(ttl).remaining().is_zero() => Err(Cause::Unsafe {
-                kind: ErrorKind::Unavailable,
-                problem: "has lost the table of the locks, and an earlier holder may still be working".to_owned(),
-                advice: "try again when its lease has ended",
-            }
-            .into()),
-            _ => Ok(()),
-        }
     }
 
     /// Counts a grant, and cleans up in the background if that is due.
@@ -134,7 +117,8 @@ impl Table {
     }
 
     pub(crate) fn explain(&self, failure: &Failure, operation: &'static str) -> Error {
-        failure.explain(&self.pool.server.name(), operation)
+        let error = failure.explain(&self.pool.server.name(), operation);
+        if failure.lacks_table() { self.presence.explain_missing(error) } else { error }
     }
 
     async fn create(&self, mut session: Session) -> Result<(), Failure> {
@@ -170,10 +154,6 @@ impl Table {
             self.send(Request::Write, format!("{sql} AND {WRITABLE}")).await?;
         }
         Ok(())
-    }
-
-    fn presence(&self) -> MutexGuard<'_, Presence> {
-        self.presence.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

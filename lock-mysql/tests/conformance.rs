@@ -7,7 +7,8 @@ use lock_testkit::suite::{self, REQUEST_LIMIT, on_servers};
 fn main() {
     let server = MySqlServer::start().expect("the server starts");
     let connect = |url: String| async move {
-        MySql::connect_with(&url, MySqlOptions::new().with_migration(true).with_request_limit(REQUEST_LIMIT)).await
+        let backend = MySql::connect_with(&url, MySqlOptions::new().with_request_limit(REQUEST_LIMIT)).await?;
+        backend.migrate().await.map(|()| backend)
     };
     let conclusion = suite::run([on_servers("mysql", server.url(), connect)]);
     drop(server); // `exit` runs no destructors

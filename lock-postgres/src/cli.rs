@@ -18,20 +18,16 @@ pub async fn outdated(lease: &Lease) -> lock_core::Result<Vec<String>> {
     lease.outdated().await.map_err(|failure| explain(failure, crate::lease::NAME, "migrate"))
 }
 
-/// Tells a new client that an earlier one of its program has seen the tables. If they are missing, they were dropped.
-pub fn expect_tables(lease: &Lease) {
-    lease.table.presence.note_tables();
+/// Whether any request of this client has found its tables.
+#[must_use]
+pub fn has_seen_tables(lease: &Lease) -> bool {
+    lease.table.presence.has_seen_tables()
 }
 
-/// Whether this client has seen its tables, and has last found them dropped.
-pub fn are_tables_gone(lease: &Lease) -> bool {
-    lease.table.presence.are_gone()
-}
-
-/// Closes the idle connections cleanly, because PgBouncer and servers with TLS log an error for a dropped connection.
-/// `Backend::close` leaves them open, because other locks may share the backend and need them for their renewals.
-pub async fn log_out(lease: &Lease) {
-    lease.table.connections.log_out().await;
+/// Makes `Backend::close` end the idle connections cleanly, because PgBouncer and servers with TLS log an error for a
+/// dropped one. By default they stay open, because other locks may share the backend and need them for their renewals.
+pub const fn log_out_at_close(lease: &mut Lease) {
+    lease.logs_out = true;
 }
 
 /// A connection for the queries of `hasp doctor`.

@@ -13,21 +13,22 @@ pub(crate) mod upkeep;
 pub(crate) mod wake_ups;
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{env, fmt};
 
 use lock_core::backend::{
     Backend, Claim, Exclusion, Expiry, Fencing, Grant, Guarantees, Inspection, NodeFailure, OwnerCheck, Renew, Renewal,
     RequestLimit, Stop, Undone, WakeUp, async_trait,
 };
-use lock_core::{LockKey, Mode, Release, Result};
+use lock_core::tables::Presence;
+use lock_core::{LockKey, Mode, Moment, Release, Result};
 use sqlx::PgPool;
 
 use self::algorithm::Table;
 use self::arrivals::Arrivals;
 use self::batch::{Batch, Step};
-use self::presence::Presence;
+use self::presence::lacks_tables;
 use self::renewals::Renewals;
 use self::share::is_group;
 use self::statements::Statements;
@@ -56,8 +57,8 @@ pub(crate) const NAME: &str = "postgres-lease";
 ///   an additional row while it holds the lock.
 /// - `hasp_waiter` has one row for each waiter, so that a release wakes only the next one.
 ///
-/// [`migrate`](Lease::migrate) creates them, with functions for fenced transactions, for shared locks and semaphores,
-/// and for clients behind a pooler. [`LeaseOptions`] can change the prefix `hasp` and the schema.
+/// Only [`migrate`](Lease::migrate) creates them, with functions for fenced transactions, for shared locks and
+/// semaphores, and for clients behind a pooler. [`LeaseOptions`] can change the prefix `hasp` and the schema.
 ///
 /// # Permissions
 ///
@@ -89,7 +90,6 @@ pub(crate) const NAME: &str = "postgres-lease";
 /// use lock_postgres::Lease;
 ///
 /// let lease = Lease::connect("postgres://app:password@db.internal/shop").await?;
-/// lease.migrate().await?;
 /// let locks = Locks::new(lease);
 /// let guard = locks.lock("orders/42")?.acquire().await?;
 /// println!("fencing token: {:?}", guard.fencing_token());
@@ -100,6 +100,8 @@ pub(crate) const NAME: &str = "postgres-lease";
 pub struct Lease {
     pub(crate) names: Names,
     pub(crate) table: Table,
+    /// Whether `close` logs out.
+    pub(crate) logs_out: bool,
 }
 
 impl Lease {
@@ -198,6 +200,7 @@ impl Lease {
     ///   [`LeaseOptions::pooler`] is not set.
     /// - `Unavailable` if the server does not answer, or is a replica.
     /// - `Rejected` if the server refuses the user, the password or the database.
+    /// - `Rejected` without a schema, if the user's own `search_path` leads past tables that it could use.
     ///
     /// # Cancel safety
     ///
@@ -257,16 +260,35 @@ impl Lease {
             poll_interval,
             fence,
             upkeep,
-            presence: Presence::new(names.schema()),
+            presence: Presence::default(),
+            schema: options.schema,
             arrivals: Arrivals::default(),
             acquires: Batch::new(Step::Acquire),
             renewals: Renewals::default(),
             releases: Batch::new(Step::Release),
         };
-        let lease = Self { names, table };
-        lease.find_functions().await.map_err(|failure| error::explain_connect(failure, NAME, &server))?;
-        lease.table.upkeep.run_at_start().await;
+        let lease = Self { names, table, logs_out: false };
+        let explain = |failure| error::explain_connect(failure, NAME, &server);
+        lease.refuse_other_sets().await.map_err(explain)?;
+        lease.find_functions().await.map_err(explain)?;
+        if lease.table.upkeep.run_at_start().await {
+            lease.table.presence.note_tables();
+        }
         Ok(lease)
+    }
+
+    /// Fails if another client with the same URL may use other tables, because its user or its environment differs.
+    async fn refuse_other_sets(&self) -> Result<(), Failure> {
+        if self.names.schema().is_some() {
+            return Ok(());
+        }
+        let is_in_variable = env::var("PGOPTIONS").is_ok_and(|options| options.contains("search_path"));
+        let values = [Value::Boolean(is_in_variable)];
+        let Answer { rows, .. } = self.table.connections.run(&self.table.statements.other_sets, &values).await?;
+        match rows.first() {
+            Some(row) => Err(Failure::OtherSet { schema: row.try_get("schema")? }),
+            None => Ok(()),
+        }
     }
 
     /// Behind a pooler, checks whether the acquire and release functions can be called. An older migration lacks them.
@@ -290,11 +312,13 @@ impl Lease {
         Ok(())
     }
 
-    /// Creates the tables and functions, if they are missing. You can call it each time the program starts, even from
-    /// several clients at once. If there is nothing to do, it needs no permissions. Otherwise the user needs CREATE on
-    /// the schema, and must own the existing tables and functions.
+    /// Creates or updates the tables and functions. Call it when you set up a database, and after an upgrade of Hasp.
+    /// The user needs CREATE on the schema, and must own the existing tables and functions. If there is nothing to do,
+    /// it needs no permissions. Several clients may call it at once.
     ///
-    /// If this client has found its tables dropped, it grants no lock until that lock's ttl has passed since then.
+    /// **Do not call it at each start.** If the tables are dropped, their holders work on until their next renewal, and
+    /// new tables would grant their locks again. So a client that has found its tables dropped waits one ttl before it
+    /// takes a lock. This call ends that wait.
     ///
     /// Run it again after you rename or copy the schema. Until then, that schema rejects readers, permits and fences.
     ///
@@ -318,7 +342,7 @@ impl Lease {
     pub async fn migrate(&self) -> Result<()> {
         let explain = |failure| explain(failure, NAME, "migrate");
         self.table.connections.execute(&self.migration()).await.map_err(explain)?;
-        self.table.presence.note_tables();
+        self.table.presence.note_migration();
         self.find_functions().await.map_err(explain)
     }
 
@@ -334,12 +358,15 @@ impl Lease {
         rows.iter().map(|row| row.try_get("name").map_err(Failure::Request)).collect()
     }
 
-    /// Passes on `answer`, and notes if it shows that the tables are gone.
-    async fn noting_loss<T: Send>(&self, answer: Result<T>) -> Result<T> {
-        if let Some(error) = answer.as_ref().err() {
-            self.table.note_if_gone(error).await;
+    /// Passes on the `answer` to a request, and notes if it shows that the tables are gone.
+    async fn noting_loss<T: Send>(&self, began_at: Moment, answer: Result<T>) -> Result<T> {
+        match answer {
+            Err(error) if lacks_tables(&error) => {
+                self.table.note_if_gone(&error, began_at).await;
+                Err(self.table.presence.explain_missing(error))
+            }
+            answer => answer,
         }
-        answer
     }
 
     /// Releases the grant in `found` by force. Each request identifies that grant, because a delayed request must not
@@ -386,14 +413,14 @@ impl Backend for Lease {
 
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
         claim.mode.check(self, "acquire").map_err(|error| error.with_key(&claim.key))?;
-        let answer = self.noting_loss(self.table.try_acquire(claim).await).await;
-        answer.map_err(|error| self.table.presence.delay(error, claim))
+        let began_at = Moment::now();
+        self.noting_loss(began_at, self.table.try_acquire(claim).await).await
     }
 
     async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
         claim.mode.check(self, "acquire").map_err(|error| error.with_key(&claim.key))?;
-        let answer = self.noting_loss(self.table.acquire(claim, stop).await).await;
-        answer.map_err(|error| self.table.presence.delay(error, claim))
+        let began_at = Moment::now();
+        self.noting_loss(began_at, self.table.acquire(claim, stop).await).await
     }
 
     async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
@@ -401,8 +428,9 @@ impl Backend for Lease {
     }
 
     async fn release(&self, grant: &Grant) -> Result<Release> {
+        let began_at = Moment::now();
         match self.table.release(grant).await {
-            Err(error) if self.table.note_if_gone(&error).await => Ok(Release::NotHeld),
+            Err(error) if self.table.note_if_gone(&error, began_at).await => Ok(Release::NotHeld),
             released => released,
         }
     }
@@ -414,8 +442,9 @@ impl Backend for Lease {
     async fn inspect(&self, key: &LockKey) -> Result<Inspection> {
         let explain = |failure| explain(failure, NAME, "inspect").with_key(key);
         let values = [Value::Text(key.as_str())];
+        let began_at = Moment::now();
         let answer = self.table.connections.run(&self.table.statements.inspect, &values).await;
-        let Answer { rows, .. } = self.noting_loss(answer.map_err(explain)).await?;
+        let Answer { rows, .. } = self.noting_loss(began_at, answer.map_err(explain)).await?;
         self.table.presence.note_tables();
         let read = || -> Result<(Inspection, bool), sqlx::Error> {
             let row = rows.first().ok_or(sqlx::Error::RowNotFound)?;
@@ -448,8 +477,9 @@ impl Backend for Lease {
 
     async fn list(&self, prefix: &str) -> Result<Vec<LockKey>> {
         let explain = |failure| explain(failure, NAME, "list");
+        let began_at = Moment::now();
         let answer = self.table.connections.run(&self.table.statements.list, &[Value::Text(prefix)]).await;
-        let Answer { rows, .. } = self.noting_loss(answer.map_err(explain)).await?;
+        let Answer { rows, .. } = self.noting_loss(began_at, answer.map_err(explain)).await?;
         let names = rows.iter().map(|row| row.try_get::<String, _>("name")).collect::<Result<BTreeSet<_>, _>>();
         let mut names = names.map_err(Failure::Request).map_err(explain)?;
         names.extend(
@@ -472,6 +502,9 @@ impl Backend for Lease {
     async fn close(&self) -> Result<()> {
         if let Some(wake_ups) = &self.table.wake_ups {
             wake_ups.close();
+        }
+        if self.logs_out {
+            self.table.connections.log_out().await;
         }
         Ok(())
     }

@@ -109,6 +109,7 @@ add_examples() {
         name=$(basename "$file" .rs)
         program=${name}_$suffix
         cp --preserve=timestamps "$file" "$package/examples/$program.rs"
+        upgrade_example "$package/examples/$program.rs"
         has_stores_of "$file" || continue
         if ! cmp --silent "$file" "${file#"$from"/}"; then
             earlier_targets+=(--example "$program")
@@ -119,6 +120,14 @@ add_examples() {
             examples+=("$name of $1 $name")
         fi
     done
+}
+
+# Applies the upgrade steps of the changelog to the example $1.
+upgrade_example() {
+    local connect='let locks = (Connector::new\(url\)\.with_secrets\(secrets\.clone\(\)\))\.connect\(\)'
+    if grep -q PostgresServer:: "$1" && grep -qE "$connect" "$1"; then
+        sed -i -E "s/$connect/let store = \1; store.migrate().await?; let locks = store.connect()/" "$1"
+    fi
 }
 
 # Whether all servers that the example $1 starts are among the chosen `stores`.

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use lock_core::Result;
 use lock_core::backend::Backend;
 use lock_mysql::MySqlOptions;
+use lock_mysql::cli::has_seen_tables;
 
 use crate::store::tls::{CA, CERTIFICATE, Files, KEY, SYSTEM};
 use crate::store::url::Url;
-use crate::store::{Limits, missing_feature, secrets};
+use crate::store::{Limits, missing_feature, secrets, tables};
 
 /// How MySQL's clients name the parameters for TLS, each with the name that it has on our other stores.
 const ALIASES: [(&str, &str); 5] =
@@ -28,8 +29,7 @@ pub struct MySql {
 impl MySql {
     pub(super) fn read(mut url: Url, limits: Limits) -> Result<Self, String> {
         url.take_only_strategy("mysql")?;
-        // The user of a URL may have no other tool to create the table.
-        let mut options = MySqlOptions::new().with_migration(true).with_connect_limit(limits.connect);
+        let mut options = MySqlOptions::new().with_connect_limit(limits.connect);
         if let Some(limit) = limits.request {
             options = options.with_request_limit(limit);
         }
@@ -54,14 +54,29 @@ impl MySql {
         self.url.with_password()
     }
 
-    /// Connects, and creates the table if it is missing. A later call returns the same backend, which logs in again by
-    /// itself. A new one would create a dropped table at once, while its holders may still work.
+    /// Migrates, and returns the name of the table if it was missing.
+    pub(super) async fn migrate(&self) -> Result<Vec<String>> {
+        let backend = self.open().await?;
+        let due = (!has_seen_tables(&backend)).then(|| format!("{}_lease", self.options.prefix));
+        backend.migrate().await?;
+        backend.close().await?;
+        Ok(Vec::from_iter(due))
+    }
+
+    /// A later call returns the same backend, which logs in again by itself, and remembers a loss of its table.
     pub(super) async fn connect(&mut self) -> Result<Arc<dyn Backend>> {
         let backend = match self.connected.take() {
             Some(backend) => backend,
-            None => lock_mysql::MySql::connect_with(&self.url(), self.options.clone()).await?,
+            None => self.open().await?,
         };
+        if !has_seen_tables(&backend) {
+            tables::check(&backend).await?;
+        }
         Ok(Arc::new(self.connected.insert(backend).clone()))
+    }
+
+    async fn open(&self) -> Result<lock_mysql::MySql> {
+        lock_mysql::MySql::connect_with(&self.url(), self.options.clone()).await
     }
 }
 

@@ -1,33 +1,31 @@
 //! Locks in PostgreSQL.
 
-mod migrating;
-
 use std::env;
 use std::error::Error as _;
 use std::sync::Arc;
 use std::time::Duration;
 
 use lock_core::backend::Backend;
-use lock_core::{Advice, Effect, Error, ErrorKind, LockKey, Remedy, Result};
-use lock_postgres::cli::{expect_tables, outdated, parameter_names, remedy_if_unsupported};
+use lock_core::{Advice, Effect, Error, ErrorKind, Remedy, Result};
+use lock_postgres::cli::{has_seen_tables, log_out_at_close, outdated, parameter_names, remedy_if_unsupported};
 use lock_postgres::{Lease, LeaseOptions};
 use sqlx::postgres::PgSslMode;
 
-use self::migrating::Migrating;
 use crate::input;
 use crate::store::tls::Files;
 use crate::store::url::Url;
-use crate::store::{Limits, secrets};
+use crate::store::{Limits, secrets, tables};
 
 /// A trailing space is part of the database's name only if the URL has one of these parameters. A change of this list
 /// would move some clients to another database, and so to other locks.
 const KEEP_TRAILING_SPACE: &str =
     "application_name fallback_application_name options requiressl ssl sslcert sslkey sslmode sslrootcert";
 
-/// PostgreSQL's error codes.
+/// PostgreSQL's error code.
 const INSUFFICIENT_PRIVILEGE: &str = "42501";
-const UNDEFINED_FUNCTION: &str = "42883";
-const UNDEFINED_TABLE: &str = "42P01";
+
+const AS_OWNER: Advice =
+    Advice::about(Remedy::Migration, "run {the migration} as the owner of the tables, with CREATE on their schema");
 
 /// A PostgreSQL server, and the names of our tables there.
 #[derive(Clone)]
@@ -36,7 +34,7 @@ pub struct Postgres {
     url: Url,
     pub options: LeaseOptions,
     logs_out: bool,
-    has_connected: bool,
+    connected: Option<Arc<Lease>>,
 }
 
 impl Postgres {
@@ -82,7 +80,7 @@ impl Postgres {
         if url.password_file.is_some() || url.secrets.is_some() {
             options = options.with_secrets(secrets::read(&url, &Files::default())?);
         }
-        Ok(Self { url, options, logs_out: limits.starts_quickly, has_connected: false })
+        Ok(Self { url, options, logs_out: limits.starts_quickly, connected: None })
     }
 
     /// The URL for lock-postgres. It may contain a password.
@@ -100,41 +98,43 @@ impl Postgres {
     }
 
     /// Migrates, and returns the names of what has changed.
-    pub async fn migrate(&self) -> Result<Vec<String>> {
+    pub(super) async fn migrate(&self) -> Result<Vec<String>> {
         let lease = self.open().await?;
         let due = outdated(&lease).await?;
-        match lease.migrate().await {
-            Err(error) if has_code(&error, &[INSUFFICIENT_PRIVILEGE]) => return Err(error.with_advice(as_owner())),
-            migrated => migrated?,
-        }
+        lease
+            .migrate()
+            .await
+            .map_err(|error| if lacks_permission(&error) { error.with_advice(AS_OWNER) } else { error })?;
         // The migration leaves out a function that is optional, if this user may not create it.
         let left = outdated(&lease).await?.join(", ");
+        lease.close().await?;
         if !left.is_empty() {
             let message = format!("this user cannot create {left}");
             let error = Error::new(ErrorKind::Rejected, Effect::None, lease.name(), "migrate", message);
-            return Err(error.with_advice(as_owner()));
+            return Err(error.with_advice(AS_OWNER));
         }
         Ok(due)
     }
 
-    /// Connects, and creates the tables if they are missing: the user of a URL may have no other tool for this. Only
-    /// the first connection does so at once. Tables that go missing later may have had holders.
+    /// A later call returns the same backend, which logs in again by itself, and remembers a loss of its tables.
     pub(super) async fn connect(&mut self) -> Result<Arc<dyn Backend>> {
-        let lease = self.open().await?;
-        if self.has_connected {
-            expect_tables(&lease);
-        } else {
-            match lease.inspect(&LockKey::new("hasp").expect("the name is short")).await {
-                Err(error) if lacks_tables(&error) => lease.migrate().await.map_err(explain_migration)?,
-                found => drop(found?),
-            }
+        let lease = match self.connected.take() {
+            Some(lease) => lease,
+            None => Arc::new(self.open().await?),
+        };
+        if !has_seen_tables(&lease) {
+            tables::check(&*lease).await?;
         }
-        self.has_connected = true;
-        Ok(Arc::new(Migrating { lease, logs_out: self.logs_out }))
+        self.connected = Some(Arc::clone(&lease));
+        Ok(lease)
     }
 
     async fn open(&self) -> Result<Lease> {
-        Lease::connect_with(&self.url(), self.options.clone()).await
+        let mut lease = Lease::connect_with(&self.url(), self.options.clone()).await?;
+        if self.logs_out {
+            log_out_at_close(&mut lease);
+        }
+        Ok(lease)
     }
 }
 
@@ -186,28 +186,8 @@ fn read_user(url: &mut Url) -> std::result::Result<(), String> {
     Ok(())
 }
 
-/// Whether a table or a function is missing. Groups and requests through a pooler need functions.
-fn lacks_tables(error: &Error) -> bool {
-    has_code(error, &[UNDEFINED_TABLE, UNDEFINED_FUNCTION])
-}
-
-/// Replaces the backend's advice for a missing privilege, because that advice assumes that the tables exist.
-fn explain_migration(error: Error) -> Error {
-    let advice = "run {this program} once as a user that may create tables there, and give this user SELECT, INSERT, \
-                  UPDATE and DELETE on them";
-    if has_code(&error, &[INSUFFICIENT_PRIVILEGE]) {
-        error.with_advice(Advice::about(Remedy::Migration, advice))
-    } else {
-        error
-    }
-}
-
-fn as_owner() -> Advice {
-    Advice::about(Remedy::Migration, "run {this program} once as the owner of the tables, with CREATE on their schema")
-}
-
-fn has_code(error: &Error, codes: &[&str]) -> bool {
+fn lacks_permission(error: &Error) -> bool {
     let refusal = error.source().and_then(|source| source.downcast_ref::<sqlx::Error>());
     let code = refusal.and_then(sqlx::Error::as_database_error).and_then(sqlx::error::DatabaseError::code);
-    code.is_some_and(|code| codes.contains(&&*code))
+    code.is_some_and(|code| code == INSUFFICIENT_PRIVILEGE)
 }

@@ -15,7 +15,7 @@ pub(crate) const WAYS: &[Way] = &[Way { name: "mysql::url", store: &Url }];
 
 static SERVER: LazyLock<MySqlServer> = LazyLock::new(|| {
     let server = MySqlServer::start().unwrap();
-    runtime().block_on(MySql::connect_with(&server.url(), MySqlOptions::new().with_migration(true))).unwrap();
+    runtime().block_on(lock_any::migrate(&server.url())).unwrap();
     server
 });
 

@@ -16,7 +16,7 @@ use tracing::subscriber::{NoSubscriber, with_default};
 use super::sources::{PASSWORD_FILE, STORE, Sources};
 use super::{Store, password};
 use crate::duration;
-use crate::failure::Failure;
+use crate::failure::{Failure, MIGRATE_COMMAND};
 
 const CONNECT_TIMEOUT: &str = "5s";
 
@@ -24,7 +24,7 @@ const CONNECT_TIMEOUT: &str = "5s";
 const HELP: &str = "\
 The URL of the store that keeps the locks:
 
-  local, local:DIRECTORY          files, for the processes of this machine
+  local:/PATH                     files, for the processes of this machine
   redis://HOST                    one Redis, also redis+unix:///PATH
   redis-cluster://HOST,HOST       a Redis Cluster
   redis-sentinel://HOST,HOST/NAME the master with this name under Sentinel
@@ -52,7 +52,7 @@ rediss://, rediss-cluster://, rediss-sentinel://, etcds:// and zookeepers:// use
 With ?min-replicas=1, a lock on Redis counts only when a replica has it, which may take ?replica-timeout=1s. On etcd, \
 ?cluster-id=ID refuses any other cluster.
 
-In PostgreSQL, locks are rows of a table, which hasp creates on its first use. ?prefix=jobs changes its name to \
+In PostgreSQL, locks are rows of a table, which `hasp migrate` creates. ?prefix=jobs changes its name to \
 jobs_lease, and ?schema=NAME its schema. Add ?pooler=true if PgBouncer is in front of the server.
 
 MySQL and MariaDB have such a table too, and ?prefix. ?ssl-mode=verify_identity demands TLS and checks the server, \
@@ -69,7 +69,7 @@ The page docs/urls.md of the manual has all parameters and their defaults.";
 /// Where the locks are.
 #[derive(Clone, Args)]
 pub(crate) struct StoreOptions {
-    /// The URL of the store that keeps the locks, such as redis://127.0.0.1 or local.
+    /// The URL of the store that keeps the locks, such as redis://127.0.0.1 or local:/var/lib/hasp.
     #[arg(long = "store", value_name = "URL", env = STORE, hide_env_values = true, long_help = HELP)]
     url: Option<String>,
     /// A file with the password for the store, if the URL has none. HASP_PASSWORD can contain the password itself. A
@@ -93,8 +93,8 @@ impl StoreOptions {
     pub(crate) fn read(&self) -> Result<Store, Failure> {
         let Some(text) = self.url.as_deref().filter(|text| !input::clean(text).is_empty()) else {
             return Err(Failure::usage(format!(
-                "there is no store; set {STORE} or --store, such as --store redis://127.0.0.1, or --store local for \
-                 locks on this machine only"
+                "there is no store; set {STORE} or --store, such as --store redis://127.0.0.1, or --store local:/PATH \
+                 for locks on this machine only"
             )));
         };
         let mut sources = Sources::of(text);
@@ -112,7 +112,18 @@ impl StoreOptions {
         }
         let request = self.request_limit.filter(|limit| !limit.is_zero());
         let ConnectTimeout { limit: connect, is_set: is_connect_set } = self.connect_limit;
-        Store::new(urls, is_redlock, Limits { connect, is_connect_set, request, starts_quickly: true }, sources)
+        let limits = Limits { connect, is_connect_set, request, starts_quickly: true };
+        let store = Store::new(urls, is_redlock, limits, sources)?;
+        MIGRATE_COMMAND.get_or_init(|| self.migrate_command(&store));
+        Ok(store)
+    }
+
+    /// It never shows the password itself, but names its file.
+    fn migrate_command(&self, store: &Store) -> String {
+        let quoted = |text: &str| format!("'{}'", text.replace('\'', r"'\''"));
+        let file = self.password_file.as_ref().filter(|_| store.urls[0].password_file.is_some());
+        let option = file.map_or_default(|file| format!(" --password-file {}", quoted(&file.to_string_lossy())));
+        format!("`hasp migrate --store {}{option}`", quoted(&store.url_without_password()))
     }
 
     /// Reads the store of the parent process, as [`Store::environment`] describes it. The inherited URL contains the

@@ -8,7 +8,7 @@ use lock_testkit::{Certificates, PostgresServer, RedisCluster, RedisSentinel, Re
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, date_time_ymd};
 
 use crate::program::{Outcome, hasp, outcome};
-use crate::servers::{quick_etcd, quoted};
+use crate::servers::{quick_etcd, quoted, with_tables};
 
 /// A directory with `ca.crt`, `own.crt` and `own.key`, and the same files of an `other` CA. The certificate of a
 /// server is also valid for a client.
@@ -169,6 +169,8 @@ fn postgres_takes_a_private_ca_and_a_client_certificate() {
     let builder = PostgresServer::builder().tls(files.own.server(), files.own.key());
     let builder = builder.config("ssl_ca_file", &files.path("ca.crt")).config("hba_file", &files.write("hba", rules));
     let server = builder.start().unwrap();
+    let mut migrate = hasp(&(server.url() + "?sslcert=own.crt&sslkey=own.key"), "migrate");
+    assert_eq!(outcome(migrate.current_dir(files.directory.path())).code, 0);
     files.check(&(server.url() + "?sslmode=verify-full&"));
 
     let store = server.url() + "?sslcert=own.crt&sslkey=own.key";
@@ -221,7 +223,7 @@ fn require_accepts_the_certificates_that_psql_accepts() {
     files.write("ca.crt", &ca.pem());
     let of_another_host = CertificateParams::new(["db.example".to_owned()]).unwrap().signed_by(&key, &ca).unwrap();
     for (certificate, key) in [(of_another_host.pem(), &key), (ca.pem(), ca.key())] {
-        let server = PostgresServer::builder().tls(&certificate, &key.serialize_pem()).start().unwrap();
+        let server = with_tables(PostgresServer::builder().tls(&certificate, &key.serialize_pem()));
         let store = server.url() + "?sslmode=require&sslrootcert=";
         files.expect(&format!("{store}ca.crt"), 0, "");
         assert!(files.hasp(&format!("{store}ca.crt"), "doctor").output.contains("locks need 14"));

@@ -4,7 +4,7 @@ use std::fs;
 use std::process::{Command, Stdio};
 
 use crate::program::{Outcome, Running, hasp, outcome, run};
-use crate::servers::{ZOOKEEPER, quick_etcd};
+use crate::servers::{ZOOKEEPER, migrate, quick_etcd, start_postgres, with_tables};
 use lock_testkit::fault::WrongAddress;
 use lock_testkit::support::block_until;
 use lock_testkit::{
@@ -247,7 +247,7 @@ fn zookeeper_is_checked() {
 
 #[test]
 fn postgres_is_checked() {
-    let server = PostgresServer::builder().config("fsync", "on").start().unwrap();
+    let server = with_tables(PostgresServer::builder().config("fsync", "on"));
     let report = Report::of(&server.url());
     assert_eq!((report.dangers(), report.finding("topology").1), (vec![], "primary"));
     assert_eq!((report.finding("test lock").0, report.finding("replication").1), ("ok", "none"));
@@ -282,14 +282,14 @@ fn postgres_is_checked() {
     assert_eq!(Report::of(&server.url()).finding("silent replica").1, "1 needed, 1 connected");
 
     // As the testkit starts it.
-    let careless = PostgresServer::start().unwrap();
+    let careless = start_postgres();
     let report = Report::of(&careless.url());
     assert_eq!((report.dangers(), report.finding("persistence").2), (vec!["persistence"], "set fsync on"));
 }
 
 #[test]
 fn a_stream_of_postgres_that_cannot_be_promoted_is_no_replica() {
-    let server = PostgresServer::builder().config("wal_level", "logical").start().unwrap();
+    let server = with_tables(PostgresServer::builder().config("wal_level", "logical"));
     server.query("CREATE ROLE app LOGIN; CREATE SCHEMA AUTHORIZATION app").unwrap();
     // The primary lists each connection for replication, whatever it goes on to read.
     let stream = |parameters: &str| {
@@ -302,6 +302,7 @@ fn a_stream_of_postgres_that_cannot_be_promoted_is_no_replica() {
     // The second user does not see the state of a stream.
     let stores = [server.url(), server.url_as("app") + "?schema=app"];
     for store in &stores {
+        migrate(store);
         assert_eq!(Report::of(store).finding("replication"), ("ok", "none", ""));
     }
 
@@ -319,7 +320,7 @@ fn a_stream_of_postgres_that_cannot_be_promoted_is_no_replica() {
 
 #[test]
 fn a_warning_about_the_url_of_postgres_is_printed_once() {
-    let server = PostgresServer::start().unwrap();
+    let server = start_postgres();
     let Outcome { messages, .. } = run(&(server.url() + "?sslmode=prefer&sslrootcert=system"), "doctor");
     assert_eq!(messages.matches("`sslrootcert` has no effect").count(), 1, "{messages}");
 }
@@ -331,12 +332,14 @@ fn a_second_set_of_tables_in_postgres_must_be_chosen_and_is_named() {
         server.query(&format!("CREATE ROLE {role} LOGIN; CREATE SCHEMA AUTHORIZATION {role}")).unwrap();
     }
     for store in [server.url_as("web"), server.url_as("worker") + "?prefix=jobs"] {
+        migrate(&store);
         assert!(Report::of(&store).findings().all(|finding| finding["check"] != "tables"));
     }
-    let Outcome { code, messages, .. } = run(&server.url_as("worker"), "status a");
+    let Outcome { code, messages, .. } = run(&server.url_as("worker"), "migrate");
     assert!(code == 69 && messages.contains("another schema (web)") && messages.contains("?schema="), "{messages}");
 
     for store in [server.url_as("worker") + "?schema=worker", server.url_as("worker")] {
+        migrate(&store);
         let report = Report::of(&store);
         let (level, found, _) = report.finding("tables");
         assert_eq!((level, found), ("note", "web.hasp_lease, worker.hasp_lease"));

@@ -2,10 +2,10 @@
 
 use std::fs::File;
 
-use lock_testkit::{PostgresServer, RedisNodes};
+use lock_testkit::RedisNodes;
 
 use crate::program::{Running, hasp, outcome, run, status};
-use crate::servers::{ZOOKEEPER, local_store, quick_etcd};
+use crate::servers::{ZOOKEEPER, local_store, quick_etcd, start_postgres};
 
 #[track_caller]
 fn exits(store: &str, arguments: &str, code: i32) -> String {
@@ -16,7 +16,7 @@ fn exits(store: &str, arguments: &str, code: i32) -> String {
 
 #[test]
 fn a_token_names_one_detached_grant_on_every_store() {
-    let (nodes, postgres) = (RedisNodes::start(3).unwrap(), PostgresServer::start().unwrap());
+    let (nodes, postgres) = (RedisNodes::start(3).unwrap(), start_postgres());
     let (etcd, (_directory, local)) = (quick_etcd().start().unwrap(), local_store());
     let redis = ["token", "fair", "reentrant"].map(|name| format!("{}?strategy={name}", nodes[0].url()));
     let redlock = format!("redlock:{}?prefix=redlock:", nodes.urls().join(","));

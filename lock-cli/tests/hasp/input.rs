@@ -7,7 +7,7 @@ use lock_testkit::{PostgresServer, RedisNodes, RedisServer, TempFolder};
 use serde_json::json;
 
 use crate::program::{Outcome, Running, hasp, outcome, run};
-use crate::servers::{ZOOKEEPER, quick_etcd, quoted};
+use crate::servers::{ZOOKEEPER, quick_etcd, quoted, start_postgres, with_tables};
 
 fn succeeds(command: &mut Command) -> Outcome {
     let ended = outcome(command);
@@ -18,7 +18,7 @@ fn succeeds(command: &mut Command) -> Outcome {
 #[test]
 fn each_form_of_a_store_meets_the_lock_of_the_clean_one() {
     let (nodes, etcd) = (RedisNodes::start(3).unwrap(), quick_etcd().start().unwrap());
-    let (zookeeper, postgres) = (&*ZOOKEEPER, PostgresServer::start().unwrap());
+    let (zookeeper, postgres) = (&*ZOOKEEPER, start_postgres());
     let directory = TempFolder::new("hasp-input-").unwrap();
     let (redis, socket) = (nodes[0].addr(), postgres.unix_socket());
     let (socket, port) = (socket.parent().unwrap().to_str().unwrap(), postgres.port());
@@ -77,7 +77,7 @@ fn an_invisible_character_in_a_name_stays_and_is_reported_once() {
 #[test]
 fn a_password_with_something_around_it_works_from_every_source() {
     let redis = RedisServer::builder().password("hunter2").start().unwrap();
-    let postgres = PostgresServer::builder().password("hunter2").start().unwrap();
+    let postgres = with_tables(PostgresServer::builder().password("hunter2"));
     let etcd = quick_etcd().start().unwrap();
     etcd.call("/v3/auth/user/add", &json!({ "name": "root", "password": "hunter2" })).unwrap();
     etcd.call("/v3/auth/user/grant", &json!({ "user": "root", "role": "root" })).unwrap();
@@ -112,7 +112,7 @@ fn a_password_with_something_around_it_works_from_every_source() {
 
 #[test]
 fn a_variable_of_psql_is_cleaned_or_reported() {
-    let server = PostgresServer::builder().password("hunter2").start().unwrap();
+    let server = with_tables(PostgresServer::builder().password("hunter2"));
     let store = format!("postgres://:hunter2@{}/hasp", server.addr());
     let job = |variable, value| succeeds(hasp(&store, "run job -- true").env("PGUSER", "hasp").env(variable, value));
     assert_eq!(job("PGUSER", "hasp\r").messages, "");
@@ -138,7 +138,7 @@ fn an_error_names_where_the_value_came_from() {
     fs::write(&utf16, b"\xff\xfeh\0").unwrap();
     let (large, utf16) = ("x".repeat(32 * 1024 + 1), utf16.to_str().unwrap());
     for (variable, value, arguments, expected) in [
-        ("HASP_STORE", "", "", "or --store local for locks on this machine only"),
+        ("HASP_STORE", "", "", "or --store local:/PATH for locks on this machine only"),
         ("HASP_STORE", "redis://a?x=1", "", "HASP_STORE: the URL of the store has an unknown parameter"),
         ("HASP_STORE", "redis://a/nine", "", "HASP_STORE: redis: connect: "),
         ("HASP_STORE", "redis://a", "--store redis://a?x=1", "--store: the URL"),

@@ -2,12 +2,13 @@
 
 use std::thread;
 
+use lock_testkit::RedisServer;
 use lock_testkit::fault::Proxy;
 use lock_testkit::support::block_until;
-use lock_testkit::{PostgresServer, RedisServer};
 use nix::sys::signal::Signal;
 
 use crate::program::{Running, hasp, run, status};
+use crate::servers::start_postgres;
 
 const POLLS: &str = "the connections are closed until the next poll";
 
@@ -50,8 +51,8 @@ fn waits_without_connections(store: &str, connections: impl Fn() -> usize) {
 
 #[test]
 fn scheduled_runs_behind_the_first_two_wait_without_a_connection_to_postgres() {
-    let server = PostgresServer::start().unwrap();
-    server.query("CREATE ROLE app LOGIN; GRANT ALL ON SCHEMA public TO app").unwrap();
+    let server = start_postgres();
+    server.query("CREATE ROLE app LOGIN; GRANT ALL ON hasp_lease, hasp_waiter TO app").unwrap();
     let sessions = || server.query("SELECT pid FROM pg_stat_activity WHERE usename = 'app'").unwrap().len();
     hang(&server.url_as("app"));
     let front = [8, 9].map(|id| waiter(&server.url(), &format!("--at-most-once {id} --keep 2d --wait 1h")));
@@ -93,7 +94,7 @@ fn a_waiter_that_polls_outlasts_an_outage_and_ends_at_a_record_or_a_signal() {
     assert!(ended.code == 143 && ended.messages.contains("perhaps no machine has done"), "{ended:?}");
     proxy.accept_connections().unwrap();
 
-    assert_eq!(run(&store, "hold --detach 1h job#hasp-once:1").code, 0);
+    server.command::<()>(&["SET", "hasp:job#hasp-once:1", "record", "EX", "3600"]).unwrap();
     let ended = recorded.end();
     assert!(ended.code == 75 && ended.messages.contains("recorded already"), "{ended:?}");
     end_hang(&store);

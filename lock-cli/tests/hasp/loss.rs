@@ -7,11 +7,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{fs, mem};
 
 use crate::program::{Running, hasp, run, status};
-use crate::servers::{ZOOKEEPER, quick_etcd, start_zookeeper};
+use crate::servers::{ZOOKEEPER, quick_etcd, start_postgres, start_zookeeper};
 use lock_testkit::fault::Proxy;
 use lock_testkit::support::block_until;
 use lock_testkit::tier::quick_or_full;
-use lock_testkit::{PostgresServer, RedisServer, TempFolder};
+use lock_testkit::{RedisServer, TempFolder};
 use nix::sys::signal::Signal;
 
 const TTL: Duration = Duration::from_secs(6);
@@ -165,7 +165,7 @@ fn zookeeper_is_behind_a_black_hole() {
 
 #[test]
 fn postgres_is_frozen() {
-    let server = PostgresServer::start().unwrap();
+    let server = start_postgres();
     let command = Stubborn::start(&server.url());
     server.stop().unwrap();
     command.ends_in_time(now());
@@ -174,7 +174,7 @@ fn postgres_is_frozen() {
 
 #[test]
 fn postgres_is_behind_a_black_hole() {
-    let server = PostgresServer::start().unwrap();
+    let server = start_postgres();
     let proxy = Proxy::start_postgres(server.addr()).unwrap();
     let command = Stubborn::start(&server.url_at(proxy.addr()));
     proxy.black_hole();
@@ -183,7 +183,7 @@ fn postgres_is_behind_a_black_hole() {
 
 #[test]
 fn a_restart_of_postgres_keeps_the_lock() {
-    let server = PostgresServer::start().unwrap();
+    let server = start_postgres();
     let mut running = Running::start(
         hasp(&server.url(), "run k --ttl 15s --grace 1s -- sh -c").arg("echo runs; cat").stdin(Stdio::piped()),
     );

@@ -1,16 +1,80 @@
 //! `hasp migrate`, and what `hasp doctor` says of it.
 
-use lock_testkit::{PgBouncer, PostgresServer};
+use std::fs;
+
+use lock_testkit::{PgBouncer, PostgresServer, TempFolder};
 use serde_json::Value;
 
-use crate::program::{run, status};
-use crate::servers::local_store;
+use crate::program::{hasp, outcome, program, run, status};
+use crate::servers::{local_store, migrate, start_postgres};
 
 fn is_due(store: &str) -> bool {
     let report: Value = serde_json::from_str(&run(store, "doctor --json").output).unwrap();
     let found = report["findings"].as_array().unwrap().iter().find(|found| found["check"] == "migration").unwrap();
     assert!(found["checked"] == true && found["level"] != "danger", "{found}");
     found["fix"].as_str().is_some_and(|fix| fix.contains("hasp migrate"))
+}
+
+/// No other command creates the tables, and the line in their errors does.
+pub(crate) fn assert_only_migrate_creates_tables(store: &str, password: &str, has_tables: impl Fn() -> bool) {
+    let directory = TempFolder::new("hasp-migrate-").unwrap();
+    let file = directory.path().join("it's secret");
+    fs::write(&file, password).unwrap();
+    let run = |line: &str| outcome(hasp(store, line).env("HASP_PASSWORD_FILE", &file));
+    assert!(run("doctor --json").output.contains("hasp migrate --store"));
+    let lines = ["status k", "hold --detach 1h k", "run --wait-for-store k -- true", "run k -- echo ran"];
+    let [.., refused] = lines.map(|line| {
+        let refused = run(line);
+        assert!(refused.code == 69 && refused.messages.contains("tables of the locks are missing"), "{refused:?}");
+        refused
+    });
+    assert!(!has_tables() && refused.output.is_empty());
+
+    let line = refused.messages.split('`').nth(1).unwrap();
+    let migrated = outcome(program("sh").args(["-c", line]));
+    assert!(migrated.code == 0 && migrated.messages.contains("jobs_lease"), "{line}: {migrated:?}");
+    assert!(has_tables());
+    assert_eq!(run("run k -- echo ran").output, "ran\n");
+}
+
+#[test]
+fn only_migrate_creates_the_tables() {
+    let server = PostgresServer::builder().password("hunter2").start().unwrap();
+    let has_tables = || !server.query("SELECT 1 FROM pg_tables WHERE tablename = 'jobs_lease'").unwrap().is_empty();
+    let store = format!("postgres://hasp@{}/hasp?prefix=jobs&retention=1h", server.addr());
+    assert_only_migrate_creates_tables(&store, "hunter2", has_tables);
+}
+
+#[test]
+fn a_search_path_that_the_url_does_not_show_leads_to_no_other_locks() {
+    let server = start_postgres();
+    server
+        .query("CREATE SCHEMA billing; CREATE ROLE app LOGIN SUPERUSER; ALTER ROLE app SET search_path = billing")
+        .unwrap();
+    let assert_refused = || {
+        for line in ["run k -- true", "migrate"] {
+            let by_variable = outcome(hasp(&server.url(), line).env("PGOPTIONS", "-c search_path=billing"));
+            for refused in [run(&server.url_as("app"), line), by_variable] {
+                let names_cure =
+                    refused.messages.contains("the schema `public`") && refused.messages.contains("?schema=");
+                assert!(refused.code == 69 && names_cure, "{refused:?}");
+            }
+        }
+    };
+    assert_refused();
+    migrate(&(server.url() + "?schema=billing"));
+    assert_refused();
+
+    // A tenant can use only its own tables.
+    let tenant =
+        "CREATE ROLE tenant LOGIN; CREATE SCHEMA shop AUTHORIZATION tenant; ALTER ROLE tenant SET search_path = shop";
+    server.query(tenant).unwrap();
+    migrate(&server.url_as("tenant"));
+    let in_url = server.url_as("app") + "?options=-csearch_path%3Dshop";
+    for store in [server.url(), server.url_as("tenant"), server.url_as("app") + "?schema=billing", in_url] {
+        let ran = run(&store, "run k -- true");
+        assert_eq!(ran.code, 0, "{store}: {ran:?}");
+    }
 }
 
 #[test]
@@ -29,7 +93,7 @@ fn any_user_sees_that_a_migration_is_due_and_the_owner_runs_it_under_a_held_lock
     ] {
         server.query(&change.replace("NAME", name)).unwrap();
         let refused = run(&app, "migrate");
-        assert!(refused.code == 69 && refused.messages.contains("`hasp migrate` once as the owner"), "{refused:?}");
+        assert!(refused.code == 69 && refused.messages.contains("as the owner of the tables"), "{refused:?}");
         assert!(is_due(&app), "{name}");
         let migrated = run(&owner, "migrate");
         assert!(migrated.code == 0 && migrated.messages.contains(&format!("updated {name}\n")), "{migrated:?}");

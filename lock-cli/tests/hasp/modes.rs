@@ -1,14 +1,14 @@
 //! `--shared` and `--permits`.
 
 use lock_testkit::support::block_until;
-use lock_testkit::{PgBouncer, PostgresServer, RedisNodes, RedisServer, TempFolder};
+use lock_testkit::{PgBouncer, RedisNodes, RedisServer, TempFolder};
 
 use crate::program::{Running, hasp, run, status};
-use crate::servers::{ZOOKEEPER, quick_etcd};
+use crate::servers::{ZOOKEEPER, quick_etcd, start_postgres};
 
 #[test]
 fn readers_hold_together_and_a_writer_follows_the_last() {
-    let (redis, postgres) = (RedisServer::start().unwrap(), PostgresServer::start().unwrap());
+    let (redis, postgres) = (RedisServer::start().unwrap(), start_postgres());
     let (etcd, zookeeper) = (quick_etcd().start().unwrap(), &*ZOOKEEPER);
     let (etcd, zookeeper) = (etcd.urls()[0].replace("http:", "etcd:"), format!("zk://{}", zookeeper.hosts()));
     for store in [redis.url() + "?strategy=fair", postgres.url(), etcd, zookeeper] {
@@ -33,7 +33,7 @@ fn readers_hold_together_and_a_writer_follows_the_last() {
 
 #[test]
 fn permits_limit_the_commands_and_unlock_ends_them_all() {
-    let (redis, postgres) = (RedisServer::start().unwrap(), PostgresServer::start().unwrap());
+    let (redis, postgres) = (RedisServer::start().unwrap(), start_postgres());
     let pooler = PgBouncer::start(&postgres).unwrap();
     let pooled = pooler.url() + "?pooler=true";
     for store in [&redis.url(), &pooled] {

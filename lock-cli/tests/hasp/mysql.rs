@@ -6,12 +6,27 @@ use lock_testkit::support::block_until;
 use lock_testkit::{Certificates, MySqlServer, TempFolder};
 use serde_json::Value;
 
+use crate::migrate::assert_only_migrate_creates_tables;
 use crate::program::{Outcome, Running, hasp, outcome, program, run, status};
+use crate::servers::migrate;
 
 #[test]
-fn a_command_runs_under_the_lock_and_once_for_each_id_on_a_new_database() {
+fn only_migrate_creates_the_table() {
+    let server = MySqlServer::start().unwrap();
+    server.query("CREATE USER app IDENTIFIED BY 'hunter2'; GRANT ALL ON *.* TO app").unwrap();
+    let has_table = || !server.query("SHOW TABLES").unwrap().is_empty();
+    assert_only_migrate_creates_tables(
+        &format!("mysql://app@{}/hasp?prefix=jobs", server.addr()),
+        "hunter2",
+        has_table,
+    );
+}
+
+#[test]
+fn a_command_runs_under_the_lock_and_once_for_each_id() {
     let server = MySqlServer::start().unwrap();
     let store = server.url().replace("mysql:", "mariadb:") + "?prefix=jobs&charset=utf8mb4";
+    migrate(&store);
     let script = r#"echo "$HASP_FENCING_TOKEN"; hasp status --json a/b"#;
     let ran = outcome(hasp(&store, "run a/b -- sh -c").arg(script));
     assert_eq!((ran.code, &*ran.messages), (0, ""));
@@ -27,7 +42,6 @@ fn a_command_runs_under_the_lock_and_once_for_each_id_on_a_new_database() {
     let aborted = server.query("SHOW GLOBAL STATUS LIKE 'Aborted_clients'").unwrap();
     assert_eq!(aborted[0][1].as_deref(), Some("0"));
 
-    assert!(run(&store, "migrate").messages.contains("jobs_lease is up to date"));
     let (holder, _input) = Running::hold(&store, "--ttl 9s --label web-1 leader");
     assert!(status(&store, "leader")["label"].as_str().unwrap().starts_with("web-1"));
     assert_eq!(run(&store, "unlock --force --yes leader").code, 0);
@@ -39,6 +53,7 @@ fn a_command_runs_under_the_lock_and_once_for_each_id_on_a_new_database() {
 fn four_processes_count_through_a_killed_holder_and_a_restart_of_the_server() {
     let goal = if lock_testkit::tier::is_full() { 1_000 } else { 60 };
     let server = MySqlServer::builder().durable().start().unwrap();
+    migrate(&server.url());
     let directory = TempFolder::new("hasp-counter-").unwrap();
     let log = directory.path().join("log");
     fs::write(&log, "").unwrap();
@@ -71,6 +86,7 @@ fn four_processes_count_through_a_killed_holder_and_a_restart_of_the_server() {
 #[test]
 fn the_doctor_reports_durability_replication_and_a_refused_server() {
     let server = MySqlServer::builder().config("log_bin", "binlog").config("sync_binlog", "1").start().unwrap();
+    migrate(&server.url());
     let report = |checks: &[&str]| {
         let checked = run(&server.url(), "doctor --json");
         let report: Value = checked.output.parse().expect(&checked.messages);
@@ -104,6 +120,7 @@ fn the_doctor_reports_durability_replication_and_a_refused_server() {
 fn tls_and_a_password_file_work_and_a_mistake_gets_one_line() {
     let certificates = Certificates::new().unwrap();
     let server = MySqlServer::builder().tls(certificates.server(), certificates.key()).start().unwrap();
+    migrate(&server.url());
     server.query("CREATE USER app IDENTIFIED BY 'hunter2' REQUIRE SSL; GRANT ALL ON hasp.* TO app").unwrap();
     server.query("GRANT REPLICATION CLIENT ON *.* TO app").unwrap();
     let directory = TempFolder::new("hasp-mysql-").unwrap();

@@ -8,11 +8,11 @@ use std::process::Stdio;
 
 use lock_testkit::fault::Proxy;
 use lock_testkit::support::block_until;
-use lock_testkit::{PostgresServer, RedisServer, TempFolder};
+use lock_testkit::{RedisServer, TempFolder};
 use nix::sys::signal::Signal;
 
 use crate::program::{Running, hasp, outcome, run, status};
-use crate::servers::{ZOOKEEPER, quick_etcd};
+use crate::servers::{ZOOKEEPER, quick_etcd, start_postgres};
 
 const MODES: [&str; 2] = ["--at-most-once", "--at-least-once"];
 
@@ -31,7 +31,7 @@ fn started(store: &str, options: &str) -> Running {
 
 #[test]
 fn one_of_five_machines_runs_each_id_on_every_store_that_keeps_records() {
-    let (redis, postgres) = (RedisServer::start().unwrap(), PostgresServer::start().unwrap());
+    let (redis, postgres) = (RedisServer::start().unwrap(), start_postgres());
     let (etcd, directory) = (quick_etcd().start().unwrap(), TempFolder::new("once").unwrap());
     let local = format!("local:{}/locks", directory.path().display());
     for store in [redis.url(), postgres.url(), format!("etcd://{}", etcd.member(0).addr()), local] {
@@ -112,7 +112,8 @@ fn with_at_most_once_a_waiter_skips_when_the_record_appears_or_could_have_ended(
     let _holder = Running::hold(&store, "job");
     let waiter = Running::start(&mut hasp(&store, "run --at-most-once 1 --keep 10m job -- echo ran"));
     waiter.wait_for_message("waiting for `job`");
-    let _record = Running::hold(&store, "job#hasp-once:1");
+    assert_eq!(run(&store, "hold --detach 1h job#hasp-once:1").code, 64, "only a run writes its record");
+    server.command::<()>(&["SET", "hasp:job#hasp-once:1", "record", "EX", "3600"]).unwrap();
     let ended = waiter.end();
     assert!(ended.code == 75 && ended.messages.contains("recorded already"), "{ended:?}");
 

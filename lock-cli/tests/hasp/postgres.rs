@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use sqlx::{Connection as _, Executor as _, PgConnection};
 
 use crate::program::{Outcome, Running, hasp, outcome, run, status};
+use crate::servers::{migrate, start_postgres, with_tables};
 
 fn doctor(store: &str) -> Value {
     serde_json::from_str(&run(store, "doctor --json").output).unwrap()
@@ -17,7 +18,7 @@ fn doctor(store: &str) -> Value {
 
 #[tokio::test]
 async fn a_transaction_that_keeps_a_lock_is_named_and_can_be_ended() {
-    let server = PostgresServer::start().unwrap();
+    let server = start_postgres();
     let store = server.url();
     let (_holder, _input) = Running::hold(&store, "k");
     let mut connection = PgConnection::connect(&format!("{store}?application_name=shop")).await.unwrap();
@@ -37,8 +38,7 @@ async fn a_transaction_that_keeps_a_lock_is_named_and_can_be_ended() {
 
 #[test]
 fn the_connect_timeout_and_the_retention_can_be_set() {
-    let server = PostgresServer::start().unwrap();
-    assert_eq!(run(&server.url(), "status k").code, 0);
+    let server = start_postgres();
     server.query("INSERT INTO hasp_lease VALUES ('old', NULL, 1, now(), now() - interval '2h')").unwrap();
     assert_eq!(run(&(server.url() + "?retention=1h"), "status k").code, 0);
     assert!(server.query("SELECT name FROM hasp_lease").unwrap().is_empty());
@@ -55,7 +55,7 @@ fn the_connect_timeout_and_the_retention_can_be_set() {
 
 #[test]
 fn the_doctor_looks_behind_a_pooler_and_says_what_it_could_not_check() {
-    let server = PostgresServer::start().unwrap();
+    let server = start_postgres();
     let pooler = PgBouncer::builder(&server).default_settings().start().unwrap();
     let report = doctor(&(pooler.url() + "?pooler=true"));
     assert_eq!((&report["endangers_locks"], &report["unchecked"]), (&json!(true), &json!([])), "{report}");
@@ -74,8 +74,9 @@ fn the_doctor_looks_behind_a_pooler_and_says_what_it_could_not_check() {
 /// Otherwise each poll of a long wait could leave an error in the server's log.
 #[test]
 fn a_command_logs_out() {
-    let server = PostgresServer::start().unwrap();
+    let server = start_postgres();
     server.query("CREATE DATABASE own").unwrap();
+    migrate(&(server.url() + "?dbname=own"));
     assert_eq!(run(&(server.url() + "?dbname=own"), "status k").code, 0);
     let counts = "SELECT sessions_abandoned FROM pg_stat_database WHERE datname = 'own' AND sessions > 0";
     let has_ended = || server.query("SELECT pid FROM pg_stat_activity WHERE datname = 'own'").unwrap().is_empty();
@@ -84,31 +85,22 @@ fn a_command_logs_out() {
 }
 
 #[test]
-fn only_a_mode_migrates_the_tables_of_an_earlier_version() {
-    let server = PostgresServer::start().unwrap();
-    let (owner, app) = (server.url(), server.url_as("app"));
-    assert_eq!(run(&owner, "status k").code, 0);
-    let permissions = "CREATE ROLE app LOGIN; GRANT SELECT, INSERT, UPDATE, DELETE ON hasp_lease, hasp_waiter TO app";
-    server.query(permissions).unwrap();
+fn only_a_mode_needs_the_functions_that_an_earlier_version_lacks() {
+    let server = start_postgres();
     for (pooler, mode) in [("", "--shared"), ("?pooler=true", "--permits 2 --no-wait")] {
         server.query("DROP FUNCTION hasp_share_acquire, hasp_share_release, hasp_share_leave").unwrap();
-        let (owner, app, command) = (owner.clone() + pooler, app.clone() + pooler, format!("run k {mode} -- true"));
-        for store in [&owner, &app] {
-            assert_eq!(run(store, "run k -- true").code, 0);
-        }
-        let Outcome { code, messages, .. } = run(&app, &command);
-        assert!(code != 0 && messages.contains("once as the owner of the tables"), "{messages}");
-        for store in [&owner, &app] {
-            let Outcome { code, messages, .. } = run(store, &command);
-            assert_eq!(code, 0, "{messages}");
-        }
+        let (store, command) = (server.url() + pooler, format!("run k {mode} -- true"));
+        assert_eq!(run(&store, "run k -- true").code, 0);
+        let Outcome { code, messages, .. } = run(&store, &command);
+        assert!(code == 69 && messages.contains(&format!("`hasp migrate --store '{store}'`")), "{messages}");
+        migrate(&store);
+        assert_eq!(run(&store, &command).code, 0);
     }
 }
 
 #[test]
 fn a_holder_among_several_hosts_reads_its_password_again() {
-    let (server, closed) =
-        (PostgresServer::builder().password("admin").start().unwrap(), WrongAddress::closed().unwrap());
+    let (server, closed) = (with_tables(PostgresServer::builder().password("admin")), WrongAddress::closed().unwrap());
     server.query("CREATE ROLE app LOGIN SUPERUSER PASSWORD '5µm'").unwrap();
     let store = format!("postgres://app@{},{}/hasp", closed.addr(), server.addr());
     let directory = TempFolder::new("hasp-password-").unwrap();

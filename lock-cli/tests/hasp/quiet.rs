@@ -2,20 +2,24 @@
 
 use std::process::Stdio;
 
-use lock_testkit::{PostgresServer, RedisNodes, RedisServer};
+use lock_testkit::{RedisNodes, RedisServer};
 
 use crate::program::{Running, hasp, outcome, run};
-use crate::servers::local_store;
+use crate::servers::{local_store, start_postgres};
 
 #[test]
 fn what_endangers_a_lock_a_record_or_a_secret_is_printed() {
-    let ((_directory, local), postgres) = (local_store(), PostgresServer::start().unwrap());
+    let ((_directory, local), postgres) = (local_store(), start_postgres());
     let evicting =
         RedisServer::builder().config("maxmemory", "1gb").config("maxmemory-policy", "allkeys-lru").start().unwrap();
     for (store, key, script, says) in [
-        (&*local, "a", "while [ -d /proc/$PPID ]; do sleep 0.1; done &", "still run without the lock"),
+        (
+            &*local,
+            "a",
+            r#"setsid sh -c "while [ -d /proc/$PPID ]; do sleep 0.1; done" &"#,
+            "still run without the lock",
+        ),
         (&local, "b ", "true", "selects another lock"),
-        (&local, "c#hasp-once:1", "true", "the run `1` of `c` is skipped while it is held"),
         (&local, "d", "trap : TERM; sh -c 'kill 0'; true", "is not recorded, so it may run again"),
         (&evicting.url(), "e", "true", "may evict locks"),
         (&(postgres.url() + "?sslmode=require&sslrootcert=missing"), "f", "true", "certificate is not checked"),
@@ -82,10 +86,11 @@ fn a_run_that_nobody_does_is_reported_unlike_one_that_another_machine_does() {
         assert_eq!(first.line(), "works");
         let same = run(&store, &line("1 job --no-wait -- true"));
         assert_eq!((same.code, &*same.messages), (75, ""), "{mode}");
-        for (rest, code) in [("2 job --no-wait", 75), ("2 job --wait 3s -E 0", 0), ("1 other --no-wait", 75)] {
+        assert_eq!(run(&store, &line("1 job --no-wait -E 0 -- true")).code, 0, "{mode}");
+        for rest in ["2 job --no-wait", "2 job --wait 3s -E 0", "1 other --no-wait"] {
             let ended = run(&store, &line(&format!("{rest} -- true")));
             let names_holder = ended.messages.contains("for job#hasp-once:1");
-            assert!(ended.code == code && ended.messages.contains("no machine has done") && names_holder, "{ended:?}");
+            assert!(ended.code == 75 && ended.messages.contains("no machine has done") && names_holder, "{ended:?}");
         }
         drop(first.take_input());
         assert_eq!(first.end().messages, "");

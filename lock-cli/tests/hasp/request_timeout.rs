@@ -4,11 +4,11 @@ use std::process::{Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
+use lock_testkit::RedisServer;
 use lock_testkit::fault::{Direction, Proxy};
-use lock_testkit::{PostgresServer, RedisServer};
 
 use crate::program::{Running, hasp};
-use crate::servers::{ZOOKEEPER, quick_etcd};
+use crate::servers::{ZOOKEEPER, quick_etcd, start_postgres};
 
 /// Longer than any default.
 const DELAY: Duration = Duration::from_millis(2_500);
@@ -21,7 +21,7 @@ fn with_default_timeout(store: &str, arguments: &str) -> Command {
 
 #[test]
 fn each_store_may_answer_as_late_as_the_timeout_allows() {
-    let (redis, postgres) = (RedisServer::start().unwrap(), PostgresServer::start().unwrap());
+    let (redis, postgres) = (RedisServer::start().unwrap(), start_postgres());
     let etcd = quick_etcd().start().unwrap();
     thread::scope(|scope| {
         for (store, server) in [
@@ -82,7 +82,7 @@ mod full {
 
     #[test]
     fn a_holder_and_its_standby_outlast_a_slow_store_with_the_default_options() {
-        let (redis, postgres) = (RedisServer::start().unwrap(), PostgresServer::start().unwrap());
+        let (redis, postgres) = (RedisServer::start().unwrap(), start_postgres());
         let etcd = quick_etcd().start().unwrap();
         let zookeeper = ZooKeeperEnsemble::builder(1).tick(Duration::from_secs(2)).start().unwrap();
         thread::scope(|scope| {

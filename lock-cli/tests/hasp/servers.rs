@@ -3,7 +3,11 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use lock_testkit::{EtcdCluster, EtcdClusterBuilder, TempFolder, ZooKeeperEnsemble};
+use lock_testkit::{
+    EtcdCluster, EtcdClusterBuilder, PostgresServer, PostgresServerBuilder, TempFolder, ZooKeeperEnsemble,
+};
+
+use crate::program::run;
 
 /// One ZooKeeper for all tests that do not stop it, because its start is expensive. Each test needs its own keys or
 /// prefix. The server ends with this process.
@@ -16,6 +20,22 @@ pub(crate) fn start_zookeeper() -> ZooKeeperEnsemble {
 
 pub(crate) fn quick_etcd() -> EtcdClusterBuilder {
     EtcdCluster::builder().quick()
+}
+
+/// A PostgreSQL with the tables of the locks.
+pub(crate) fn start_postgres() -> PostgresServer {
+    with_tables(PostgresServer::builder())
+}
+
+pub(crate) fn with_tables(builder: PostgresServerBuilder) -> PostgresServer {
+    let server = builder.start().unwrap();
+    migrate(&server.url());
+    server
+}
+
+pub(crate) fn migrate(store: &str) {
+    let migrated = run(store, "migrate");
+    assert_eq!(migrated.code, 0, "{migrated:?}");
 }
 
 /// A directory, and the URL of a store in it.

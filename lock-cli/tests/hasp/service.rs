@@ -4,14 +4,14 @@ use std::fs;
 use std::time::Duration;
 
 use lock_any::Connector;
-use lock_core::{Advice, ErrorKind, Lease, Locks, Login, Options, Remedy, Secrets};
+use lock_core::{Advice, ErrorKind, Lease, Locks, Login, Options, Remedy, Run, Secrets};
 use lock_testkit::fault::WrongAddress;
-use lock_testkit::support::{TEST_LIMIT, eventually_within};
+use lock_testkit::support::TEST_LIMIT;
 use lock_testkit::{Certificates, PostgresServer, RedisNodes, RedisServer, TempFolder};
 use serde_json::json;
 
 use crate::program::{Running, run};
-use crate::servers::{ZOOKEEPER, local_store, quick_etcd};
+use crate::servers::{ZOOKEEPER, local_store, quick_etcd, with_tables};
 
 fn patient(url: &str) -> Connector {
     Connector::new(url).with_connect_limit(Duration::from_secs(45)).with_request_limit(Duration::from_secs(10))
@@ -41,6 +41,7 @@ async fn lock_once(locks: &Locks) {
 fn both_exclude_each_other_on_every_store() {
     let (nodes, etcd) = (RedisNodes::start(3).unwrap(), quick_etcd().start().unwrap());
     let (postgres, (_directory, local)) = (PostgresServer::start().unwrap(), local_store());
+    patient(&(postgres.url() + "?prefix=jobs")).migrate_blocking().unwrap();
     for url in [
         local + "?prefix=jobs",
         nodes[0].url() + "?prefix=jobs:&db=1",
@@ -67,26 +68,23 @@ async fn memory_is_one_store_for_a_process_and_none_for_hasp() {
 }
 
 #[tokio::test]
-async fn a_program_that_uses_only_once_creates_lost_tables_again() {
+async fn a_program_does_no_run_while_the_tables_are_missing() {
     let server = PostgresServer::start().unwrap();
     let options = Options::default().with_unavailable_after(Duration::from_millis(100));
-    for records_first in [true, false] {
-        let locks = patient(&server.url()).with_options(options.clone()).connect().await.unwrap();
-        let once = locks.lock("report").unwrap().once("1", Duration::from_secs(3_600)).unwrap();
-        let tick = async || match records_first {
-            true => once.at_most_once(async || ()).await,
-            false => once.at_least_once(async |_| Ok(())).await,
-        };
-        server.query("DROP SCHEMA public CASCADE; CREATE SCHEMA public").unwrap();
-        assert!(tick().await.unwrap_err().is_temporary());
-        eventually_within(TEST_LIMIT * 10, "a tick works", async || {
-            tokio::time::pause();
-            tokio::time::advance(Duration::from_secs(5)).await;
-            tokio::time::resume();
-            tick().await.is_ok()
-        })
-        .await;
-    }
+    let connector = patient(&server.url()).with_options(options);
+    let refused = connector.clone().connect().await.unwrap_err();
+    assert!(!refused.is_temporary() && refused.to_string().contains("`lock_any::migrate(url).await?`"), "{refused}");
+
+    connector.migrate().await.unwrap();
+    let locks = connector.clone().connect().await.unwrap();
+    let once = locks.lock("report").unwrap().once("1", Duration::from_secs(3_600)).unwrap();
+    assert_eq!(once.at_most_once(async || ()).await.unwrap(), Run::Done(()));
+    server.query("DROP SCHEMA public CASCADE; CREATE SCHEMA public").unwrap();
+    assert!(once.is_recorded().await.unwrap_err().is_temporary());
+    assert!(once.at_most_once(async || ()).await.unwrap_err().is_temporary());
+
+    connector.migrate().await.unwrap();
+    assert!(!once.is_recorded().await.unwrap());
 }
 
 #[tokio::test]
@@ -137,7 +135,7 @@ async fn secrets_add_the_password_to_the_user_and_the_ca_of_the_url() {
     fs::write(&ca, own.authority()).unwrap();
     let redis = RedisServer::builder().tls(own.server(), own.key()).start().unwrap();
     redis.command::<()>(&["ACL", "SETUSER", "app", "on", ">right", "~*", "&*", "+@all"]).unwrap();
-    let postgres = PostgresServer::builder().password("right").tls(own.server(), own.key()).start().unwrap();
+    let postgres = with_tables(PostgresServer::builder().password("right").tls(own.server(), own.key()));
     let etcd = quick_etcd().tls(own.server(), own.key()).start().unwrap();
     etcd.call("/v3/auth/user/add", &json!({ "name": "root", "password": "right" })).unwrap();
     etcd.call("/v3/auth/user/grant", &json!({ "user": "root", "role": "root" })).unwrap();

@@ -4,9 +4,10 @@ use std::process::Stdio;
 
 use crate::program::terminal::Terminal;
 use crate::program::{Running, hasp, run, status};
+use crate::servers::start_postgres;
+use lock_testkit::RedisServer;
 use lock_testkit::fault::WrongAddress;
 use lock_testkit::support::block_until;
-use lock_testkit::{PostgresServer, RedisServer};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
@@ -61,7 +62,7 @@ fn the_waiters_of_another_database_are_left_out_or_shown_as_uncertain() {
 
 #[test]
 fn locks_in_postgres_are_shown_and_unlocked() {
-    let server = PostgresServer::start().unwrap();
+    let server = start_postgres();
     let store = server.url();
     let (holder, _input) = Running::hold(&store, "orders/42 --ttl 9s");
     let waiter = Running::start(&mut hasp(&store, "hold orders/42"));

@@ -18,7 +18,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::json;
 
 use crate::program::{HASP, Running, program};
-use crate::servers::{ZOOKEEPER, quick_etcd};
+use crate::servers::{ZOOKEEPER, migrate, quick_etcd, start_postgres, with_tables};
 
 const USAGE: i32 = 64;
 const UNAVAILABLE: i32 = 69;
@@ -154,7 +154,7 @@ fn zookeeper_is_reached_with_a_chroot() {
 fn postgres_is_reached_with_a_password_tls_and_a_socket() {
     let certificates = Certificates::new().unwrap();
     let builder = PostgresServer::builder().password(PASSWORD).tls(certificates.server(), certificates.key());
-    let server = builder.start().unwrap();
+    let server = with_tables(builder);
     let (_directory, ca) = file(certificates.authority());
     let (_other_directory, password) = file(&format!("{PASSWORD}\n"));
     let without = format!("postgresql://hasp@{}/hasp", server.addr());
@@ -173,19 +173,19 @@ fn postgres_is_reached_with_a_password_tls_and_a_socket() {
 }
 
 #[test]
-fn the_first_hasp_that_may_create_tables_in_postgres_does_so() {
-    let server = PostgresServer::start().unwrap();
+fn each_missing_permission_in_postgres_is_named() {
+    let server = start_postgres();
     let store = server.url_as("app") + "?prefix=jobs&schema=locks";
     server.query("CREATE ROLE app LOGIN").unwrap();
-    let message = fails(&mut hold(&store), UNAVAILABLE);
+    let message = fails(hasp().args(["migrate", "--store", &store]), UNAVAILABLE);
     assert!(message.contains("create this schema"), "{message}");
     server.query("CREATE SCHEMA locks").unwrap();
     let message = fails(&mut hold(&store), UNAVAILABLE);
     assert!(message.contains("permission denied for schema locks"), "{message}");
     server.query("GRANT USAGE ON SCHEMA locks TO app").unwrap();
-    let message = fails(&mut hold(&store), UNAVAILABLE);
-    assert!(message.contains("run `hasp migrate` once as a user that may create tables"), "{message}");
-    assert!(has_token(&succeeds(&mut hold(&(server.url() + "?prefix=jobs&schema=locks")))));
+    let message = fails(hasp().args(["migrate", "--store", &store]), UNAVAILABLE);
+    assert!(message.contains("with CREATE on their schema"), "{message}");
+    migrate(&(server.url() + "?prefix=jobs&schema=locks"));
     let message = fails(&mut hold(&store), UNAVAILABLE);
     assert!(message.contains("permission denied for table jobs_lease"), "{message}");
     server.query("GRANT SELECT, INSERT, UPDATE, DELETE ON locks.jobs_lease, locks.jobs_waiter TO app").unwrap();

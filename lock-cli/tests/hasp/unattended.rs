@@ -3,18 +3,18 @@
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
+use lock_testkit::RedisServer;
 use lock_testkit::fault::{Proxy, WrongAddress};
 use lock_testkit::support::block_until;
-use lock_testkit::{PostgresServer, RedisServer};
 
 use crate::program::{Running, hasp, run, status};
-use crate::servers::quick_etcd;
+use crate::servers::{migrate, quick_etcd, start_postgres};
 
 const RESET: &str = "DROP SCHEMA public CASCADE; CREATE SCHEMA public";
 
 #[test]
 fn a_job_that_drops_the_table_of_its_lock_has_lost_it() {
-    let server = PostgresServer::start().unwrap();
+    let server = start_postgres();
     let mut job = Running::start(hasp(&server.url(), "run k --ttl 1h -c").arg("echo runs; cat").stdin(Stdio::piped()));
     assert_eq!(job.line(), "runs");
     server.query(RESET).unwrap();
@@ -26,7 +26,7 @@ fn a_job_that_drops_the_table_of_its_lock_has_lost_it() {
 /// It tries to record its run until its lease ends.
 #[test]
 fn a_scheduled_job_that_drops_the_table_of_its_lock_has_lost_it_too() {
-    let server = PostgresServer::start().unwrap();
+    let server = start_postgres();
     let mut command = hasp(&server.url(), "run k --ttl 18s --at-least-once 1 --keep 1d -c");
     let mut job = Running::start(command.arg("echo runs; cat").stdin(Stdio::piped()));
     assert_eq!(job.line(), "runs");
@@ -37,16 +37,20 @@ fn a_scheduled_job_that_drops_the_table_of_its_lock_has_lost_it_too() {
 }
 
 #[test]
-fn a_standby_creates_lost_tables_again_when_the_old_lease_has_ended() {
-    let server = PostgresServer::start().unwrap();
+fn a_standby_waits_for_lost_tables_and_then_for_the_old_lease() {
+    let server = start_postgres();
     let (holder, input) = Running::hold(&server.url(), "k --ttl 9s");
-    let mut standby = Running::start(&mut hasp(&server.url(), "run k --restart --ttl 9s -- echo leads"));
+    let mut standby = Running::start(&mut hasp(&server.url(), "run k --verbose --restart --ttl 9s -- echo leads"));
     standby.wait_for_message("waiting for `k`");
     let start = Instant::now();
     server.query(RESET).unwrap();
+    standby.wait_for_message(&format!(
+        "restore them, or wait until the holders of their locks have stopped, and then run `hasp migrate --store '{}'`",
+        server.url()
+    ));
+    migrate(&server.url());
     assert_eq!(standby.line(), "leads");
     assert!(start.elapsed() >= Duration::from_secs(9));
-    standby.wait_for_message("have been created again");
     assert_eq!(holder.end().code, 76);
     drop(input);
 }
@@ -67,8 +71,8 @@ fn a_standby_ends_when_another_etcd_cluster_has_answered_for_a_ttl() {
 }
 
 #[test]
-fn a_waiter_that_polls_and_a_watch_do_not_create_lost_tables_at_once() {
-    let server = PostgresServer::start().unwrap();
+fn a_waiter_that_polls_and_a_watch_outlast_lost_tables() {
+    let server = start_postgres();
     let start = |line: &str| Running::start(&mut hasp(&server.url(), line));
     assert_eq!(run(&server.url(), "hold --detach 1h k").code, 0);
     // The first two in the queue stay connected.
@@ -82,6 +86,8 @@ fn a_waiter_that_polls_and_a_watch_do_not_create_lost_tables_at_once() {
     let reset_at = Instant::now();
     server.query(RESET).unwrap();
     watch.wait_for_message("does not exist");
+    waiter.wait_for_message("does not exist");
+    migrate(&server.url());
     assert_eq!(waiter.line(), "runs");
     assert!(reset_at.elapsed() >= Duration::from_secs(9));
     assert_eq!(run(&server.url(), "hold --detach 1h other").code, 0);
@@ -110,7 +116,7 @@ fn a_standby_outlasts_a_password_that_is_refused_for_a_moment() {
 
 #[test]
 fn waiters_outlast_a_refusal_and_say_so() {
-    let server = PostgresServer::start().unwrap();
+    let server = start_postgres();
     let (holder, input) = Running::hold(&server.url(), "k --ttl 9s");
     let grant = "GRANT SELECT, INSERT, UPDATE, DELETE ON hasp_lease, hasp_waiter TO app";
     server.query(&format!("CREATE ROLE app LOGIN; {grant}")).unwrap();
@@ -144,6 +150,25 @@ fn a_scheduled_run_waits_for_a_store_that_is_down_at_its_start() {
     for mut job in jobs {
         assert_eq!((job.line(), job.end().code), ("runs".to_owned(), 0));
     }
+}
+
+#[test]
+fn the_warnings_of_a_store_that_was_down_at_the_start_are_printed_once() {
+    let server = RedisServer::builder().config("maxmemory", "1gb").config("maxmemory-policy", "allkeys-lru");
+    let server = server.start().unwrap();
+    server.kill().unwrap();
+    let job = Running::start(&mut hasp(&server.url(), "run k --verbose -- true"));
+    job.wait_for_message("trying again");
+    server.restart().unwrap();
+    let ended = job.end();
+    assert_eq!((ended.code, ended.messages.matches("may evict locks").count()), (0, 1), "{ended:?}");
+
+    // Each attempt reads this URL again.
+    let closed = WrongAddress::closed().unwrap();
+    let store = format!("postgres://app@{closed}/shop?sslmode=prefer&sslrootcert=system");
+    let job = Running::start(&mut hasp(&store, "status k --verbose"));
+    block_until("it has tried three times", || job.messages().matches("trying again").count() >= 3);
+    assert_eq!(job.messages().matches("`sslrootcert` has no effect").count(), 1, "{}", job.messages());
 }
 
 #[test]
@@ -185,7 +210,7 @@ fn a_store_that_is_down_at_the_start_is_reported_with_the_option_that_waits_for_
 fn an_error_shortens_a_long_argument_without_showing_its_password() {
     let long = "k".repeat(120_000);
     for arguments in [format!("status {long}"), format!("run k --label redis://:{long}@a -- true")] {
-        let ended = run("local", &arguments);
+        let ended = run("local:/dev/null/locks", &arguments);
         assert!(ended.code == 64 && ended.messages.len() < 500, "{:.600}", ended.messages);
         assert_eq!(ended.messages.contains("kkk"), !arguments.contains("redis"), "{}", ended.messages);
     }

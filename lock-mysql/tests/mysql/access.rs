@@ -41,7 +41,8 @@ async fn a_wrong_url_or_option_is_refused_before_any_connection() {
 async fn a_user_logs_in_with_a_password_and_needs_no_create_once_the_table_exists() {
     let server = MySqlServer::start().unwrap();
     let url = new_user(&server, "SELECT, INSERT, UPDATE, DELETE");
-    assert_error(&refusal(&url).await, Rejected, "needs CREATE");
+    let early = MySql::connect_with(&url, options()).await.unwrap();
+    assert_error(&early.migrate().await.unwrap_err(), Rejected, "needs CREATE");
     join_all([server.url(), server.url(), server.url()].iter().map(|url| connect(url))).await;
 
     for url in [&url, &url_of_socket(&server, "root")] {
@@ -73,7 +74,9 @@ async fn the_locks_of_a_pool_use_none_of_its_connections() {
     let server = MySqlServer::start().unwrap();
     let pool = MySqlPoolOptions::new().max_connections(1).connect(&server.url()).await.unwrap();
     let _transaction = pool.begin().await.unwrap();
-    acquire(&MySql::from_pool(&pool, options().with_prefix("jobs")).await.unwrap(), &claim("a")).await;
+    let backend = MySql::from_pool(&pool, options().with_prefix("jobs")).await.unwrap();
+    backend.migrate().await.unwrap();
+    acquire(&backend, &claim("a")).await;
     assert_eq!(value(&server, "SELECT name FROM jobs_lease"), "a");
 }
 

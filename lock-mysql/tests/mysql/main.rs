@@ -21,11 +21,13 @@ const LONG: Duration = Duration::from_secs(600);
 
 /// No request fails because the machine is slow.
 fn options() -> MySqlOptions {
-    MySqlOptions::new().with_migration(true).with_request_limit(TEST_LIMIT)
+    MySqlOptions::new().with_request_limit(TEST_LIMIT)
 }
 
 async fn connect(url: &str) -> MySql {
-    MySql::connect_with(url, options()).await.unwrap()
+    let backend = MySql::connect_with(url, options()).await.unwrap();
+    backend.migrate().await.unwrap();
+    backend
 }
 
 async fn refusal(url: &str) -> Error {

@@ -55,6 +55,7 @@ async fn an_acquire_a_batch_of_renewals_and_a_release_are_one_request_each() {
 #[tokio::test]
 async fn a_server_whose_commits_hang_gets_few_connections() {
     let server = MySqlServer::start().unwrap();
+    connect(&server.url()).await;
     let proxy = Proxy::start_mysql(server.addr()).unwrap();
     let options = options().with_request_limit(Duration::from_millis(100)).with_connect_limit(TEST_LIMIT);
     let backend = MySql::connect_with(&format!("mysql://root@{}/hasp", proxy.addr()), options).await.unwrap();
@@ -220,25 +221,27 @@ async fn rows_of_free_locks_are_deleted_after_a_day() {
 }
 
 #[tokio::test]
-async fn a_dropped_table_is_created_again_only_when_its_leases_have_ended() {
+async fn a_dropped_table_is_an_outage_until_a_migration_and_then_until_its_leases_have_ended() {
     const TTL: Duration = Duration::from_millis(500);
 
     let server = MySqlServer::start().unwrap();
     let holder = connect(&server.url()).await;
     let other = connect(&server.url()).await;
-    let passive = MySql::connect_with(&server.url(), options().with_migration(false)).await.unwrap();
     let grant = acquire(&holder, &claim("a")).await;
     let dropped_at = Moment::now();
     server.query("DROP TABLE hasp_lease").unwrap();
     assert_eq!(renew(&holder, &grant).await.unwrap_err().kind(), Lost);
-    assert!(other.list("").await.unwrap_err().is_temporary());
-    assert!(!other.inspect(&claim("job#hasp-once:1").key).await.unwrap().held);
+    assert_error(&other.try_acquire(&claim("a")).await.unwrap_err(), Unavailable, "restore them");
+    assert_error(&other.inspect(&claim("job#hasp-once:1").key).await.unwrap_err(), Unavailable, "lacks the table");
+    let newcomer = MySql::connect_with(&server.url(), options()).await.unwrap();
+    assert_error(&newcomer.try_acquire(&claim("a")).await.unwrap_err(), Rejected, "`MySql::migrate`");
 
-    let short = renewed_claim("a", TTL);
-    eventually("the outage ends", async || passive.try_acquire(&short).await.unwrap_err().kind() == Rejected).await;
-    eventually("the table is back", async || other.try_acquire(&short).await.is_ok()).await;
-    assert!(Moment::now() >= dropped_at.saturating_add(TTL));
+    holder.migrate().await.unwrap();
+    acquire(&holder, &claim("after its own migration")).await;
     assert_error(&other.try_acquire(&claim("b")).await.unwrap_err(), Unavailable, "an earlier holder");
+    let short = renewed_claim("a", TTL);
+    eventually("the old leases have ended", async || other.try_acquire(&short).await.is_ok()).await;
+    assert!(Moment::now() >= dropped_at.saturating_add(TTL));
 }
 
 /// The busy client holds the lock almost all the time, so a poll hardly ever finds it free by chance.

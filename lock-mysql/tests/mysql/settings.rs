@@ -112,7 +112,7 @@ async fn a_trigger_that_hides_a_grant_does_not_make_the_lock_look_busy() {
 #[tokio::test]
 async fn a_table_that_somebody_creates_later_is_checked_too() {
     let server = MySqlServer::start().unwrap();
-    let backend = MySql::connect_with(&server.url(), options().with_migration(false)).await.unwrap();
+    let backend = MySql::connect_with(&server.url(), options()).await.unwrap();
     assert_error(&backend.try_acquire(&claim("a")).await.unwrap_err(), Rejected, "`MySql::migrate`");
     server.query(&backend.migration().replace("PRIMARY KEY", "")).unwrap();
     assert_error(&backend.try_acquire(&claim("a")).await.unwrap_err(), Rejected, "only unique key");
@@ -185,8 +185,9 @@ async fn a_replica_gets_the_locks_and_serves_them_only_after_its_promotion() {
     let ordinary = new_user(&replica, "ALL");
     let role = async |url: &str| cli::settings(url, &options()).await.unwrap().role();
     let unless_hidden = |role| if replica.is_mariadb() { role } else { Role::Hidden };
-    assert_eq!(role(&replica.url()).await, Role::StoppedReplica);
+    assert_error(&refusal(&replica.url()).await, Unavailable, "RESET REPLICA ALL");
     assert_eq!(role(&ordinary).await, Role::Hidden);
+    connect(&ordinary).await;
     replica.query("RESET REPLICA ALL").unwrap();
     assert_eq!(role(&replica.url()).await, Role::Primary);
     assert_eq!(role(&new_user(&primary, "ALL")).await, unless_hidden(Role::Primary));
@@ -207,6 +208,9 @@ async fn a_stopped_replica_with_a_named_source_is_not_taken_for_a_primary() {
 
     let role = cli::settings(&new_user(&replica, "ALL"), &options()).await.unwrap().role();
     assert_eq!(role, Role::Hidden);
+    assert_error(&refusal(&replica.url()).await, Unavailable, "is a stopped replica");
+    replica.query(if replica.is_mariadb() { "RESET REPLICA 'main' ALL" } else { "RESET REPLICA ALL" }).unwrap();
+    connect(&replica.url()).await;
 }
 
 #[tokio::test]

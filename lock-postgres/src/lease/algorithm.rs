@@ -35,13 +35,14 @@ use std::time::Duration;
 
 use lock_core::backend::wait::{self, Attempt};
 use lock_core::backend::{Claim, Grant, Renew, Renewal, Stop, Undone};
+use lock_core::tables::Presence;
 use lock_core::{Effect, Error, ErrorKind, FencingToken, LockKey, Moment, Release, Result};
 use tokio::time::sleep;
 
 use super::arrivals::{Arrival, Arrivals};
 use super::batch::{Batch, Call};
 use super::blockers::{Blockers, Cleared, Searches};
-use super::presence::Presence;
+use super::presence::are_gone;
 use super::renewals::{BATCH, Extension, Renewals, Renewed, Rows};
 use super::share::{Groups, entry, ignore_missing_function};
 use super::statements::Statements;
@@ -79,6 +80,8 @@ pub(crate) struct Table {
     pub(crate) fence: Arc<FenceFunction>,
     pub(crate) upkeep: Arc<Upkeep>,
     pub(crate) presence: Presence,
+    /// The schema of the options.
+    pub(super) schema: Option<String>,
     pub(super) arrivals: Arrivals,
     pub(super) acquires: Batch,
     pub(super) renewals: Renewals,
@@ -146,7 +149,7 @@ impl Table {
         waiter: Option<&Waiter>,
         searches: &Searches<'_>,
     ) -> Result<Attempt> {
-        if let Some(too_soon) = self.presence.too_soon_for(claim) {
+        if let Some(too_soon) = self.presence.too_soon_for(claim, NAME) {
             // A read shows whether the tables are still missing, or missing again.
             let values = [Value::Text(claim.key.as_str())];
             let read = Box::pin(self.connections.run(&self.statements.inspect, &values)).await;
@@ -366,9 +369,10 @@ impl Table {
             token: stored(renew.grant.fencing_token),
         }));
         let deadline = batch.iter().map(|renew| renew.deadline).max().flatten();
+        let began_at = Moment::now();
         let answer = self.renewals.run(&self.connections, &self.statements, rows, &extensions, deadline).await;
         let answer = match answer.map_err(|failure| explain(failure, NAME, "renew")) {
-            Err(error) if self.note_if_gone(&error).await => {
+            Err(error) if self.note_if_gone(&error, began_at).await => {
                 Err(Error::new(ErrorKind::Lost, Effect::None, NAME, "renew", "the table of the lock is gone")
                     .with_source(error))
             }
@@ -464,8 +468,12 @@ impl Table {
     }
 
     /// Whether `error` shows that this table was dropped, and every lock with it. The next claims then wait.
-    pub(super) async fn note_if_gone(&self, error: &Error) -> bool {
-        self.presence.note_error(error, &self.connections, &self.statements).await
+    pub(super) async fn note_if_gone(&self, error: &Error, began_at: Moment) -> bool {
+        let is_gone = are_gone(error, self.schema.as_deref(), &self.connections, &self.statements).await;
+        if is_gone {
+            self.presence.note_missing(began_at);
+        }
+        is_gone
     }
 
     pub(super) fn groups(&self) -> Groups<'_> {

@@ -29,6 +29,7 @@ pub(crate) struct Statements {
     pub(crate) oldest: Statement,
     pub(crate) callable: Statement,
     pub(crate) hidden: Statement,
+    pub(crate) other_sets: Statement,
     pub(crate) share: ShareStatements,
 }
 
@@ -84,6 +85,7 @@ impl Statements {
             sweep: statement("sweep", None, include_str!("../sql/sweep.sql")),
             oldest: statement("oldest", None, include_str!("../sql/oldest.sql")),
             hidden: statement("hidden", None, include_str!("../sql/hidden.sql")),
+            other_sets: statement("other sets", None, include_str!("../sql/other_sets.sql")).into_script(),
             callable: statement("callable", None, include_str!("../sql/callable.sql")),
             share: ShareStatements {
                 acquire: statement("acquire", None, acquire),

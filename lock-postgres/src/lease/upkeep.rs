@@ -43,10 +43,11 @@ impl Upkeep {
     }
 
     /// Deletes one batch of old rows when a client connects, because a short program exits before any later sweep.
-    pub(crate) async fn run_at_start(&self) {
-        if let Err(failure) = self.sweep().await {
-            tracing::debug!(error = ?failure, "cannot delete old rows; the next sweep tries again");
-        }
+    /// Returns whether that has worked.
+    pub(crate) async fn run_at_start(&self) -> bool {
+        let Err(failure) = self.sweep().await else { return true };
+        tracing::debug!(error = ?failure, "cannot delete old rows; the next sweep tries again");
+        false
     }
 
     /// Counts a release, and starts the upkeep if it is due.

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use lock_core::backend::wait::MAX_FLOOR;
 use lock_core::backend::{Backend as _, Renew, Stop};
-use lock_core::{ErrorKind, Mode, Moment, Release, Result};
+use lock_core::{ErrorKind, Mode, Release, Result};
 use lock_postgres::{Lease, LeaseOptions};
-use lock_testkit::support::{TEST_LIMIT, acquire, eventually, renewed_claim};
+use lock_testkit::fault::{Proxy, Request};
+use lock_testkit::support::{TEST_LIMIT, acquire, renewed_claim};
 
-use crate::fixture::{Fixture, patient};
+use crate::fixture::{Fixture, lease_at, patient};
 
 const RESET: &str = "DROP SCHEMA public CASCADE; CREATE SCHEMA public";
 
@@ -45,26 +45,49 @@ async fn a_holder_has_lost_its_lock() {
 }
 
 #[tokio::test]
-async fn a_claim_is_refused_only_when_the_old_leases_have_ended_and_each_waiter_has_missed_the_tables() {
-    let (fixture, ttl) = (Fixture::start().await, Duration::from_millis(300));
+async fn missing_tables_are_an_outage_only_for_a_client_that_has_seen_them() {
+    let fixture = Fixture::start().await;
     for has_pooler in [false, true] {
-        let lease = fixture.lease_with(patient().with_pooler(has_pooler)).await;
-        let newcomer = fixture.lease_with(patient().with_pooler(has_pooler)).await;
-        acquire(&lease, &renewed_claim("a", TEST_LIMIT)).await;
+        let idle = fixture.lease_with(patient().with_pooler(has_pooler)).await;
         fixture.server.query(RESET).unwrap();
-        let kind = async |ttl| lease.try_acquire(&renewed_claim("a", ttl)).await.unwrap_err().kind();
-        let start = Moment::now();
-        eventually("the claim is refused", async || {
-            skip(Duration::from_secs(1)).await;
-            kind(ttl).await == ErrorKind::Rejected
-        })
-        .await;
-        assert!(start.saturating_add(MAX_FLOOR) < Moment::now());
-        assert_eq!(kind(HOUR).await, ErrorKind::Unavailable);
-        let error = newcomer.try_acquire(&renewed_claim("a", TEST_LIMIT)).await.unwrap_err();
-        assert_eq!(error.kind(), ErrorKind::Rejected, "a client that has never seen the tables: {error}");
+        let newcomer = fixture.lease_with(patient().with_pooler(has_pooler)).await;
+        for (lease, kind) in [(&idle, ErrorKind::Unavailable), (&newcomer, ErrorKind::Rejected)].repeat(2) {
+            let record = renewed_claim("a#hasp-once:1", TEST_LIMIT);
+            for error in [
+                lease.try_acquire(&renewed_claim("a", TEST_LIMIT)).await.unwrap_err(),
+                lease.inspect(&record.key).await.unwrap_err(),
+                lease.list("").await.unwrap_err(),
+            ] {
+                assert!(error.kind() == kind && error.to_string().contains("migrate`"), "{error}");
+            }
+            skip(HOUR).await;
+        }
         newcomer.migrate().await.unwrap();
     }
+}
+
+#[tokio::test]
+async fn its_own_migration_ends_the_wait_of_a_client_even_if_a_failure_arrives_later() {
+    let fixture = Fixture::start().await;
+    let proxy = Proxy::start_postgres(fixture.server.addr()).unwrap();
+    let lease = lease_at(&fixture.server.url_at(proxy.addr())).await.unwrap();
+    let claim = renewed_claim("a", HOUR);
+    acquire(&lease, &claim).await;
+    fixture.server.query(RESET).unwrap();
+    lease.try_acquire(&claim).await.unwrap_err();
+    lease.migrate().await.unwrap();
+    acquire(&lease, &claim).await;
+
+    fixture.server.query(RESET).unwrap();
+    let late = proxy.when(Request::any().with_part("hasp hidden")).hold_reply();
+    let migrating = async {
+        late.seen().await;
+        lease.migrate().await.unwrap();
+        late.release();
+    };
+    let (failed, ()) = tokio::join!(lease.try_acquire(&claim), migrating);
+    assert!(failed.unwrap_err().is_temporary());
+    acquire(&lease, &claim).await;
 }
 
 #[tokio::test]

@@ -10,7 +10,6 @@ use crate::fixture::{EXPIRE, Fixture, patient};
 async fn program(url: &str) -> Result<(), Box<dyn std::error::Error>> {
     let pool = PgPool::connect(url).await?;
     let lease = Lease::from_pool(&pool, patient()).await?;
-    lease.migrate().await?; // creates the tables, if they are missing
     let locks = Locks::new(lease);
 
     let guard = locks.lock("orders/42")?.acquire().await?;

@@ -39,7 +39,7 @@ async fn a_search_path_chooses_a_schema_only_by_its_name() {
         // The tables are there now.
         ("DEFAULT", true),
     ] {
-        fixture.server.query(&format!("ALTER ROLE hasp SET search_path = {path}")).unwrap();
+        fixture.server.query(&format!("ALTER DATABASE hasp SET search_path = {path}")).unwrap();
         let migrated = fixture.lease().await.migrate().await;
         assert_eq!(migrated.is_ok(), is_accepted, "{path}: {migrated:?}");
     }
