@@ -168,7 +168,7 @@ fn a_command_builds_the_clients_of_its_strategies() {
 fn only_the_commands_that_use_mysql_need_its_server() {
     let machine = Machine { mysqld: "/dev/null/mysqld", ..Machine::with(&[]) };
     for (command, uses_it) in
-        [("setup", true), ("sweep", false), ("bench", false), ("compare --workload none", false), ("compat", false)]
+        [("setup", true), ("sweep", false), ("bench", false), ("compare --workload none", false), ("compat", true)]
     {
         let Ended { stderr, .. } = machine.x(command);
         assert!(stderr.contains(if uses_it { "HASP_MYSQLD is set" } else { "etcd-server" }), "{command}: {stderr}");
@@ -247,7 +247,6 @@ fn nothing_is_installed_or_built_for_a_mistake() {
         ("compare --quik", "has no option --quik"),
         ("compare --stores oracle", "there is no store `oracle`"),
         ("compare --stores mysql", "`./x compare` does not support mysql"),
-        ("compat --stores redis,mysql", "`./x compat` does not support mysql"),
         ("test --strategy postgres", "there is no strategy `postgres`"),
         ("test --stores redis --strategy etcd", "etcd is on none of the --stores"),
         ("test --tools --full", "--full includes --tools"),

@@ -9,7 +9,7 @@ use lock_core::{Advice, Effect, Error, ErrorKind, Remedy};
 use sqlx::Error as SqlError;
 
 pub(crate) use self::convert::{convert, unreplicated};
-use self::diagnosis::{Diagnosis, FULL_POOLER, NAME_THE_SCHEMA, WRONG_DATABASE, diagnose};
+use self::diagnosis::{Diagnosis, FULL_POOLER, WRONG_DATABASE, diagnose};
 
 /// The backend name in errors that belong to neither strategy.
 pub(crate) const NAME: &str = "postgres";
@@ -46,8 +46,8 @@ pub(crate) enum Failure {
     Blocked { by: String, remedy: String },
     /// The address belongs to a pooler.
     Pooler,
-    /// The user could also use the tables in this schema, which other clients with the same URL may find.
-    OtherSet { schema: String },
+    /// The client finds its `own` schema, but other clients with the same URL may find the tables in the `other` one.
+    OtherSet { own: String, other: String },
     /// The server is a replica.
     Replica,
     /// Two of the hosts are different servers, and both accept writes.
@@ -273,11 +273,18 @@ impl Failure {
                 remedy: remedy.clone().into(),
                 is_full: false,
             },
-            Self::OtherSet { schema } => Diagnosis::new(
+            Self::OtherSet { own, other } => Diagnosis::new(
                 ErrorKind::Rejected,
                 Effect::None,
-                format!("the search_path of this user or of PGOPTIONS leads past the locks in the schema `{schema}`"),
-                NAME_THE_SCHEMA,
+                format!(
+                    "the search_path of this user or of PGOPTIONS selects the schema `{own}`, but other clients may \
+                     use the locks in `{other}`"
+                ),
+                Advice::about(
+                    Remedy::Schema,
+                    "name the first schema to keep this client's locks, or the second to share theirs \
+                     ({`LeaseOptions::with_schema`})",
+                ),
             ),
             Self::Replica => Diagnosis::outage(Effect::None, "the server is a replica", "connect to the primary"),
             Self::TwoPrimaries => Diagnosis::outage(

@@ -200,7 +200,7 @@ impl Lease {
     ///   [`LeaseOptions::pooler`] is not set.
     /// - `Unavailable` if the server does not answer, or is a replica.
     /// - `Rejected` if the server refuses the user, the password or the database.
-    /// - `Rejected` without a schema, if the user's own `search_path` leads past tables that it could use.
+    /// - `Rejected` without a schema, if a `search_path` outside the URL selects one of several sets of tables.
     ///
     /// # Cancel safety
     ///
@@ -282,11 +282,10 @@ impl Lease {
         if self.names.schema().is_some() {
             return Ok(());
         }
-        let is_in_variable = env::var("PGOPTIONS").is_ok_and(|options| options.contains("search_path"));
-        let values = [Value::Boolean(is_in_variable)];
+        let values = [Value::Boolean(is_path_in_variable())];
         let Answer { rows, .. } = self.table.connections.run(&self.table.statements.other_sets, &values).await?;
         match rows.first() {
-            Some(row) => Err(Failure::OtherSet { schema: row.try_get("schema")? }),
+            Some(row) => Err(Failure::OtherSet { own: row.try_get("own")?, other: row.try_get("other")? }),
             None => Ok(()),
         }
     }
@@ -331,9 +330,8 @@ impl Lease {
     /// # Errors
     ///
     /// - `Rejected` if the user lacks a permission.
-    /// - `Rejected` if the tables exist only outside the `search_path`, and neither the options nor the `search_path`
-    ///   name a schema for a second set. The default path, `"$user", public`, does not count as naming one. Clients of
-    ///   different sets do not exclude each other.
+    /// - `Rejected` if the tables exist only outside the `search_path`, and neither the options nor the URL name a schema
+    ///   for a second set. Clients of different sets do not exclude each other.
     /// - Otherwise as for [`connect_with`](Lease::connect_with).
     ///
     /// # Cancel safety
@@ -349,7 +347,7 @@ impl Lease {
     /// Returns the SQL that [`migrate`](Lease::migrate) runs.
     #[must_use]
     pub fn migration(&self) -> String {
-        migration::sql(&self.table.statements, &self.names, self.table.connections.has_pooler())
+        migration::sql(&self.table.statements, &self.names, self.table.connections.has_pooler(), is_path_in_variable())
     }
 
     pub(crate) async fn outdated(&self) -> Result<Vec<String>, Failure> {
@@ -517,4 +515,9 @@ impl fmt::Debug for Lease {
             .field("names", &self.names)
             .finish_non_exhaustive()
     }
+}
+
+/// Whether the environment sets the `search_path`, so that the URL does not show it.
+fn is_path_in_variable() -> bool {
+    env::var("PGOPTIONS").is_ok_and(|options| options.contains("search_path"))
 }

@@ -346,7 +346,7 @@ impl Cause {
             ),
             Self::Role(role) => Diagnosis::outage(
                 Effect::Unknown,
-                format!("{server} has the role `{role}`, so another server may grant the same locks"),
+                format!("{server} has the role `{role}`, and only a master may grant locks"),
                 REPLICA_ADVICE,
             ),
             Self::Credentials(message) => Diagnosis::outage(

@@ -25,7 +25,7 @@ const KEEP_TRAILING_SPACE: &str =
 const INSUFFICIENT_PRIVILEGE: &str = "42501";
 
 const AS_OWNER: Advice =
-    Advice::about(Remedy::Migration, "run {the migration} as the owner of the tables, with CREATE on their schema");
+    Advice::about(Remedy::Migration, "migrate as the owner of the tables, with CREATE on their schema");
 
 /// A PostgreSQL server, and the names of our tables there.
 #[derive(Clone)]

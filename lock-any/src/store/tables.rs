@@ -7,7 +7,8 @@ use crate::advice::remedy;
 
 const MIGRATE: Advice = Advice::about(
     Remedy::Migration,
-    "check the URL and the user's permissions, or if the database is new, run this once: {its migration}",
+    "check the URL and the user's permissions; in a new database, or one ttl after the tables were dropped, run \
+     {the migration}",
 );
 
 /// Fails if the backend cannot read its tables. It does not create them: they may have been dropped under a holder.

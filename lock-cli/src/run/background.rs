@@ -12,10 +12,11 @@ use crate::signals::{is_ignored, is_ignored_by};
 /// bash and zsh put the path of each program that they start into this variable.
 pub(super) const STARTED_AS: &str = "_";
 
-/// The children of this process that are work, apart from the `observer`. The result may change at any moment, because
-/// a script can end before its `nohup` has started.
+/// The descendants of this process that are work, apart from the `observer`. The result may change at any moment,
+/// because a script can end before its `nohup` has started.
 pub(super) fn work(observer: Pid) -> Vec<Pid> {
-    descendants::children(getpid()).into_iter().filter(|child| *child != observer && !is_detached(*child)).collect()
+    let is_work = |child: &Pid| *child != observer && !is_detached(*child);
+    descendants::below(getpid(), |parent| descendants::children(parent).into_iter().filter(is_work).collect())
 }
 
 /// The names and ids of `processes`, for a message.

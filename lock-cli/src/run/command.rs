@@ -10,7 +10,7 @@ use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::{SigSet, Signal, kill, killpg};
 use nix::unistd::{Pid, getpgid, getpgrp, getppid};
 
-use super::background::STARTED_AS;
+use super::background::{self, STARTED_AS};
 use super::launcher::{LAUNCHER, pid_of};
 use super::terminal::{Terminal, is_interactive};
 use super::{EXECUTE, OBSERVE, Options, PROGRAM, descendants, script, signals};
@@ -32,6 +32,8 @@ pub(super) struct StartedCommand {
     pub(super) observer: Pid,
     /// Whether the command itself passes signals on to its other processes.
     forwards_signals: bool,
+    /// Whether the command has ended by itself. Only its background work then counts, and a daemon is left alone.
+    pub(super) is_remainder: bool,
 }
 
 impl StartedCommand {
@@ -43,20 +45,29 @@ impl StartedCommand {
         let group = pid_of(command.process_group(0).spawn()?.id());
         let observer = start_observer(group)?;
         kill(group, signals::PROCEED)?;
-        Ok(Self { group, observer, forwards_signals: options.single_child })
+        Ok(Self { group, observer, forwards_signals: options.single_child, is_remainder: false })
     }
 
-    /// What is left when the command has ended: its group, with a new observer. If the group is gone, the observer
-    /// leads a new one, because the old id may be given to another program.
-    pub(super) fn remainder(self) -> io::Result<Self> {
-        let observer = start_observer(self.group).or_else(|_no_group| start_observer(NEW_GROUP))?;
-        Ok(Self { group: getpgid(Some(observer))?, observer, forwards_signals: false })
+    /// Stands for what the command has left behind from now on, and starts a new observer. If the group is gone, the
+    /// observer leads a new one, because the old id may be given to another program.
+    pub(super) fn become_remainder(&mut self) -> io::Result<()> {
+        self.is_remainder = true;
+        self.forwards_signals = false;
+        self.observer = start_observer(self.group).or_else(|_no_group| start_observer(NEW_GROUP))?;
+        self.group = getpgid(Some(self.observer))?;
+        Ok(())
     }
 
     /// Sends a signal to the group, or only to a command that forwards it. Both may have ended already.
     pub(super) fn signal(self, signal: Signal) {
         // No program forwards these, because a terminal sends them to the whole group.
-        if !self.forwards_signals || matches!(signal, Signal::SIGTSTP | Signal::SIGCONT | Signal::SIGWINCH) {
+        let is_for_all = matches!(signal, Signal::SIGTSTP | Signal::SIGCONT | Signal::SIGWINCH);
+        if self.is_remainder {
+            // A daemon that `nohup` has started is in the group too.
+            for pid in self.processes().into_iter().filter(|pid| getpgid(Some(*pid)) == Ok(self.group)) {
+                let _ = kill(pid, signal);
+            }
+        } else if !self.forwards_signals || is_for_all {
             let _ = killpg(self.group, signal);
         } else if descendants::is_child(self.group) {
             let _ = kill(self.group, signal);
@@ -72,13 +83,29 @@ impl StartedCommand {
     /// Sends SIGTERM to each process that has not received `sent`, or ignores it. The others get none, because many
     /// programs take a second signal as the order to skip their clean-up. With `--single-child`, no process gets one.
     pub(super) fn terminate_unreached(self, sent: Signal) {
-        for pid in descendants::all() {
+        for pid in self.processes() {
             if !self.forwards_signals && (getpgid(Some(pid)) != Ok(self.group) || is_ignored_by(pid, sent)) {
                 let _ = kill(pid, Signal::SIGTERM);
             }
             // A stopped process receives a signal only when it continues.
             let _ = kill(pid, Signal::SIGCONT);
         }
+    }
+
+    /// Kills every process of the command that this user may kill.
+    pub(super) fn kill(self) {
+        for pid in self.processes() {
+            let _ = kill(pid, Signal::SIGKILL);
+        }
+    }
+
+    /// The ids of the command's processes, for messages.
+    pub(super) fn ids(self) -> Vec<i32> {
+        self.processes().into_iter().map(Pid::as_raw).collect()
+    }
+
+    fn processes(self) -> Vec<Pid> {
+        if self.is_remainder { background::work(self.observer) } else { descendants::all() }
     }
 }
 

@@ -5,7 +5,6 @@ use std::collections::{BTreeSet, HashMap};
 use std::fs;
 use std::path::Path;
 
-use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, getpid, gettid};
 
 // The positions of the fields that follow the name of the program in `/proc/PID/stat` (proc(5)).
@@ -36,7 +35,7 @@ fn kernel_lists_children() -> bool {
     Path::new("/proc/thread-self/children").exists()
 }
 
-fn below(root: Pid, mut children_of: impl FnMut(Pid) -> BTreeSet<Pid>) -> Vec<Pid> {
+pub(super) fn below(root: Pid, mut children_of: impl FnMut(Pid) -> BTreeSet<Pid>) -> Vec<Pid> {
     let mut found = Vec::new();
     let mut parents = vec![root];
     while let Some(parent) = parents.pop() {
@@ -118,13 +117,6 @@ pub(super) fn ids() -> Vec<i32> {
 /// Whether this id still belongs to a running child of this process.
 pub(super) fn is_child(process: Pid) -> bool {
     parent_of(process) == Some(getpid())
-}
-
-/// Kills every process below this one that this user may kill.
-pub(super) fn kill_all() {
-    for pid in all() {
-        let _ = kill(pid, Signal::SIGKILL);
-    }
 }
 
 #[cfg(test)]

@@ -19,7 +19,8 @@ pub(super) struct Progress {
     /// The last signal that has asked the command to end.
     pub(super) interruption: Option<Signal>,
     pub(super) launcher_died: bool,
-    /// Whether no child is left: neither the command, nor a process that it has started, nor the observer.
+    /// Whether no child is left: neither the command, nor a process that it has started, nor the observer. Once
+    /// the command has ended by itself, a daemon does not count.
     pub(super) all_ended: bool,
     /// Until the observer has ended, `interruption` lacks the signals to the command's group.
     pub(super) observer_ended: bool,

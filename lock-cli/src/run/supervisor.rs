@@ -3,6 +3,8 @@
 //! It is the subreaper of the command: processes that the command leaves behind become its children, so that it can
 //! find and stop them. If the launcher is killed, it stops the command and releases the lock.
 
+mod remainder;
+
 use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::os::fd::RawFd;
@@ -23,7 +25,7 @@ use super::once::Record;
 use super::progress::Progress;
 use super::stopping::{StopTimes, reason};
 use super::terminal::Terminal;
-use super::{OnLost, Options, background, descendants};
+use super::{OnLost, Options, descendants};
 use crate::acquire::{Client, Waiter};
 use crate::failure::{self, Failure};
 use crate::store::Store;
@@ -255,7 +257,7 @@ impl Supervisor {
             prepared = prepared.and_then(|()| release_pipes());
         }
         if let Err(error) = prepared {
-            descendants::kill_all();
+            command.kill();
             return Err(Failure::of_system("cannot watch the command", &error));
         }
         Ok(self.supervise(held, command).await)
@@ -287,7 +289,6 @@ impl Supervisor {
             () = self.work_ended(&mut command) => {}
             loss = has_to_stop => {
                 command.terminate();
-                self.progress.dismiss_observer(command);
                 tokio::select! {
                     biased;
                     () = self.until(command, |now| now.all_ended) => {}
@@ -311,7 +312,7 @@ impl Supervisor {
             self.end_requested = Some(signal);
             return self.stop_the_rest(*command, signal).await;
         }
-        let left = if self.progress.all_ended { Vec::new() } else { descendants::ids() };
+        let left = if command.is_remainder { descendants::ids() } else { Vec::new() };
         if !left.is_empty() {
             tracing::warn!("the command has ended, but processes that it started still run without the lock: {left:?}");
         }
@@ -329,42 +330,6 @@ impl Supervisor {
         }
     }
 
-    /// Waits for [the work that the command has left behind](background). A signal that interrupts it replaces the
-    /// command's exit code.
-    async fn background_work_ended(&mut self, command: &mut StartedCommand) {
-        /// No event tells that a process has detached itself.
-        const INTERVAL: Duration = Duration::from_millis(100);
-        /// A shorter wait is not worth a message.
-        const REPORT_AFTER: Duration = Duration::from_secs(1);
-
-        // A shell's background processes ignore Ctrl-C, so it must reach the launcher.
-        self.terminal.as_ref().inspect(|terminal| _ = terminal.take_back_from(command.group));
-        self.had_terminal = false;
-        match command.remainder() {
-            Ok(remainder) => (*command, self.progress.observer_ended) = (remainder, false),
-            Err(error) => tracing::warn!("cannot observe the signals to the command's background processes: {error}"),
-        }
-        let mut report_at = Some(Moment::now().saturating_add(REPORT_AFTER));
-        while self.progress.stopped_by().is_none() {
-            let work = background::work(command.observer);
-            if !work.is_empty() && report_at.take_if(|at| at.remaining().is_zero()).is_some() {
-                tracing::warn!(
-                    "the command has ended; keeping the lock for its background processes: {}; end the script with \
-                     `wait`, or start a daemon with `setsid`",
-                    background::describe(&work)
-                );
-            }
-            // A process that has ended during the search may have left a child that the search has missed.
-            let pause = if work.is_empty() { Duration::ZERO } else { INTERVAL };
-            if timeout(pause, self.handle_event(*command)).await.is_err() && work.is_empty() {
-                break;
-            }
-        }
-        self.progress.dismiss_observer(*command);
-        self.command_ended(*command).await;
-        self.progress.exit = self.progress.stopped_by().map(Exit::Signal).or(self.progress.exit);
-    }
-
     /// Ends the processes that are left after `signal` has stopped the command.
     async fn stop_the_rest(&mut self, command: StartedCommand, signal: Signal) {
         if !self.progress.launcher_died {
@@ -376,7 +341,7 @@ impl Supervisor {
         }
         let is_over = |now: &Progress| now.all_ended || now.launcher_died;
         if timeout(self.options.grace, self.until(command, is_over)).await.is_err() {
-            tracing::warn!("killing the processes that have not ended within --grace: {:?}", descendants::ids());
+            tracing::warn!("killing the processes that have not ended within --grace: {:?}", command.ids());
         }
         self.kill(command).await;
         // The lock stays held while a process is left that cannot be killed.
@@ -390,7 +355,7 @@ impl Supervisor {
 
         for _ in 0..MAX_ROUNDS {
             // This repeats, because a process may have started another one in the meantime.
-            descendants::kill_all();
+            command.kill();
             if timeout(INTERVAL, self.until(command, |now| now.all_ended)).await.is_ok() {
                 return;
             }
@@ -398,14 +363,18 @@ impl Supervisor {
         tracing::error!(
             "cannot stop all processes of the command (left: {:?}), because they belong to another user, wait for a \
              device, or start new ones too fast; stop them yourself",
-            descendants::ids()
+            command.ids()
         );
     }
 
     /// Handles events until the condition holds. Cancel safe.
     async fn until(&mut self, command: StartedCommand, condition: impl Fn(&Progress) -> bool) {
         while !condition(&self.progress) {
-            self.handle_event(command).await;
+            if command.is_remainder && !self.progress.all_ended {
+                self.look_at_background_work(command).await;
+            } else {
+                self.handle_event(command).await;
+            }
         }
     }
 
@@ -436,7 +405,7 @@ impl Supervisor {
                 }
                 command.signal(signal);
                 // There is no command left whose stop would suspend the job.
-                if signal == Signal::SIGTSTP && self.progress.exit.is_some() {
+                if signal == Signal::SIGTSTP && command.is_remainder {
                     self.tell_launcher(signal);
                 }
             }

@@ -87,15 +87,19 @@ fn a_daemon_does_not_keep_the_lock() {
 }
 
 #[test]
-fn background_work_is_stopped_like_the_command() {
+fn background_work_is_stopped_like_the_command_and_a_daemon_is_not() {
     let jobs = ["signal", "signal to the group", "loss", "kill", "kill of the supervisor"].map(|end| {
         let (directory, store) = local_store();
         let mut command = hasp(&store, &format!("{ONCE} --ttl 9s --single-child"));
-        (start(&mut command, "sleep 1000 & echo $!; echo $$; echo $PPID"), end, store, directory)
+        let script = "nohup sleep 1000 >&- 2>&- & echo $!; sleep 1000 & echo $!; echo $$; echo $PPID";
+        (start(&mut command, script), end, store, directory)
     });
     for (mut job, end, store, _directory) in jobs {
-        let [work, group, supervisor] = [(); 3].map(|()| pid_from(&mut job));
+        let [daemon, work, group, supervisor] = [(); 4].map(|()| pid_from(&mut job));
         job.wait_for_message(WAITING);
+        block_until("nohup has started the daemon", || {
+            fs::read_to_string(format!("/proc/{daemon}/comm")).unwrap() == "sleep\n"
+        });
         match end {
             "signal" => job.signal(Signal::SIGTERM),
             "signal to the group" => nix::sys::signal::killpg(group, Signal::SIGTERM).unwrap(),
@@ -114,5 +118,19 @@ fn background_work_is_stopped_like_the_command() {
         }
         block_until("the supervisor ends", || !is_running(supervisor));
         assert!(!is_recorded(&store), "{end}");
+        // The other two reach the whole process group.
+        if matches!(end, "signal" | "loss" | "kill") {
+            assert!(is_running(daemon), "{end}");
+            kill(daemon, Signal::SIGKILL).unwrap();
+        }
     }
+}
+
+#[test]
+fn a_leader_that_fails_does_not_keep_the_lock_for_its_workers() {
+    let (_directory, store) = local_store();
+    let mut leader = start(&mut hasp(&store, "run --restart k"), "sleep 1000 & echo $!; exit 3");
+    let worker = pid_from(&mut leader);
+    assert_eq!(leader.end().code, 3);
+    assert!(!is_running(worker) && status(&store, "k")["held"] == false);
 }

@@ -49,10 +49,11 @@ fn a_relative_directory_is_refused_with_the_url_that_keeps_its_locks() {
 #[test]
 fn a_url_without_a_directory_is_refused_with_the_former_one() {
     let home = outcome(program("sh").args(["-c", r#"getent passwd "$(id -u)" | cut -d: -f6"#])).output;
-    let former = format!("local:{}/.local/state/hasp/locks ", home.trim_end());
+    let former = format!("local:{}/.local/state/hasp/locks\n", home.trim_end());
     for store in ["local", "local?prefix=jobs"] {
         let refused = outcome(hasp(store, "status job").env("HOME", "/elsewhere"));
-        assert!(refused.code == 64 && refused.messages.contains(&former), "{refused:?}");
+        assert!(refused.code == 64 && refused.messages.ends_with(&former), "{refused:?}");
+        assert!(refused.messages.contains("with its parameters"), "{refused:?}");
     }
 }
 

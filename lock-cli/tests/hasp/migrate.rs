@@ -56,7 +56,7 @@ fn a_search_path_that_the_url_does_not_show_leads_to_no_other_locks() {
             let by_variable = outcome(hasp(&server.url(), line).env("PGOPTIONS", "-c search_path=billing"));
             for refused in [run(&server.url_as("app"), line), by_variable] {
                 let names_cure =
-                    refused.messages.contains("the schema `public`") && refused.messages.contains("?schema=");
+                    ["`billing`", "`public`", "?schema="].iter().all(|part| refused.messages.contains(part));
                 assert!(refused.code == 69 && names_cure, "{refused:?}");
             }
         }
@@ -69,7 +69,7 @@ fn a_search_path_that_the_url_does_not_show_leads_to_no_other_locks() {
     let tenant =
         "CREATE ROLE tenant LOGIN; CREATE SCHEMA shop AUTHORIZATION tenant; ALTER ROLE tenant SET search_path = shop";
     server.query(tenant).unwrap();
-    migrate(&server.url_as("tenant"));
+    migrate(&(server.url_as("tenant") + "?schema=shop"));
     let in_url = server.url_as("app") + "?options=-csearch_path%3Dshop";
     for store in [server.url(), server.url_as("tenant"), server.url_as("app") + "?schema=billing", in_url] {
         let ran = run(&store, "run k -- true");

@@ -19,11 +19,6 @@ pub(crate) const FULL_POOLER: &str = "if the server is up, all of the pooler's s
     by transactions that wait for a lock, so give the locks another URL: of the server itself, or of a pool of \
     their own";
 
-pub(super) const NAME_THE_SCHEMA: Advice = Advice::about(
-    Remedy::Schema,
-    "name that schema to share the locks, or another one to keep them apart ({`LeaseOptions::with_schema`})",
-);
-
 /// How PgBouncer and Supavisor refuse a client beyond their limits.
 pub(super) const TOO_MANY_CLIENTS: &[&str] =
     &["no more connections", "client connections exceeded", "client connections reached", "max clients reached"];
@@ -217,7 +212,11 @@ fn diagnose_code(code: &str, message: &str, file: Option<&str>) -> (ErrorKind, E
     let is_from = |name, words| file.map_or_else(|| message.contains(words), |file| file == name);
     let (kind, remedy) = match code {
         sqlstate::FENCE_LOST => (Lost, "roll the transaction back, and start again under a new guard".into()),
-        sqlstate::SECOND_SET_OF_TABLES => (Rejected, NAME_THE_SCHEMA),
+        sqlstate::SECOND_SET_OF_TABLES => {
+            let remedy = "name that schema to share the locks, or another one to keep them apart \
+                          ({`LeaseOptions::with_schema`})";
+            (Rejected, Advice::about(Remedy::Schema, remedy))
+        }
         sqlstate::IDLE_IN_TRANSACTION_SESSION_TIMEOUT | sqlstate::TRANSACTION_TIMEOUT => {
             return (
                 Lost,

@@ -13,14 +13,17 @@ const RELATIONS: &str = "'hasp_lease', 'hasp_lease_released', 'hasp_waiter'";
 /// Returns the migration. It may be run again, also by several clients at once, and changes only what is missing or
 /// differs. It is one block, so that a tool that commits each statement, or continues after an error, cannot separate
 /// the choice of the schema from the rest.
-pub(crate) fn sql(statements: &Statements, names: &Names, has_pooler: bool) -> String {
+pub(crate) fn sql(statements: &Statements, names: &Names, has_pooler: bool, is_path_in_variable: bool) -> String {
+    // Behind a pooler, another client may have left its setting in the session.
+    let own_sources = [(!is_path_in_variable).then_some("client"), (!has_pooler).then_some("session")];
+    let own_sources = own_sources.into_iter().flatten().collect::<Vec<_>>().join(",");
     let functions = include_str!("../sql/functions.sql").replace("{functions}", &functions(statements));
     format!(
         "SELECT set_config('lock_timeout', '0', true), set_config('statement_timeout', '0', true);
 DO {quote}
 DECLARE
     named_schema name := {named_schema};
-    has_pooler boolean := {has_pooler};
+    own_sources text[] := '{{{own_sources}}}';
     former_path text := current_setting('search_path');
 BEGIN
 -- Two clients that create the same table at once would fail. No lock of `Advisory` has this number.

@@ -11,7 +11,7 @@ WITH sets AS (
     SELECT coalesce((SELECT nspname FROM sets WHERE is_found), current_schema()) AS home,
         current_setting('search_path') AS path
 )
-SELECT nspname::text AS schema FROM sets, own
+SELECT home::text AS own, nspname::text AS other FROM sets, own
 WHERE is_usable AND NOT is_found AND home <> 'public' AND (
     $1
     -- chr(36) is a dollar sign.

@@ -1,7 +1,8 @@
 -- Finds the schema for the tables, and makes it the search_path. Clients of two sets of tables do not exclude each
 -- other, so a second set is created only in a schema that the user has chosen.
 --
--- The enclosing block declares `named_schema` and `has_pooler` (the options), and `former_path` (the search_path).
+-- The enclosing block declares `named_schema` (the option), `former_path` (the search_path), and `own_sources`: the
+-- sources of that setting which are this client's own choice. A setting of the role or the database is not.
 DECLARE
     existing name[] := ARRAY(
         SELECT nspname FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
@@ -21,8 +22,7 @@ DECLARE
         target = ANY (entries)
         -- The server's default is no choice, also if further schemas follow it.
         AND NOT (entries[1] = '$user' AND target = 'public')
-        -- Behind a pooler, another client may have left its setting in the session.
-        AND NOT (has_pooler AND (SELECT source = 'session' FROM pg_settings WHERE name = 'search_path'))
+        AND (SELECT source = ANY (own_sources) FROM pg_settings WHERE name = 'search_path')
     );
 BEGIN
     IF cardinality(existing) > 0 AND (is_chosen OR target = ANY (existing)) IS NOT TRUE THEN

@@ -39,11 +39,27 @@ async fn a_search_path_chooses_a_schema_only_by_its_name() {
         // The tables are there now.
         ("DEFAULT", true),
     ] {
-        fixture.server.query(&format!("ALTER DATABASE hasp SET search_path = {path}")).unwrap();
-        let migrated = fixture.lease().await.migrate().await;
+        let escaped = path.replace(' ', "").replace("My,", "My,%5C%20");
+        let option = if path == "DEFAULT" { String::new() } else { format!("?options=-csearch_path%3D{escaped}") };
+        let migrated = lease_at(&(fixture.server.url() + &option)).await.unwrap().migrate().await;
         assert_eq!(migrated.is_ok(), is_accepted, "{path}: {migrated:?}");
     }
     assert_eq!(fixture.value(SETS).as_deref(), Some("4"));
+}
+
+#[tokio::test]
+async fn the_search_path_of_a_role_or_a_database_is_no_choice_of_a_second_set() {
+    let fixture = Fixture::start().await;
+    fixture.server.query("CREATE ROLE tenant LOGIN; CREATE SCHEMA shop AUTHORIZATION tenant").unwrap();
+    let url = fixture.server.url_as("tenant");
+    for owner in ["DATABASE hasp", "ROLE tenant"] {
+        fixture.server.query(&format!("ALTER {owner} SET search_path = shop")).unwrap();
+        let error = lease_at(&url).await.unwrap().migrate().await.unwrap_err();
+        assert!(error.to_string().contains("another schema (public)"), "{error}");
+    }
+    Lease::connect_with(&url, patient().with_schema("shop")).await.unwrap().migrate().await.unwrap();
+    lease_at(&url).await.unwrap().migrate().await.unwrap();
+    assert_eq!(fixture.value(SETS).as_deref(), Some("2"));
 }
 
 #[tokio::test]

@@ -34,8 +34,8 @@ pub(crate) fn check_hello(hello: &Value) -> Result<(), Failure> {
     roles.try_for_each(|(_, role)| check(&text(role)))
 }
 
-/// Fails for any role but `master`. A replica may accept writes: with `replica-read-only no`, or as an
+/// Fails for any role but `master`, or its synonym. A replica may accept writes: with `replica-read-only no`, or as an
 /// `active-replica` of KeyDB.
 pub(crate) fn check(role: &str) -> Result<(), Failure> {
-    if role == "master" { Ok(()) } else { Err(Cause::Role(role.to_owned()).into()) }
+    if matches!(role, "master" | "primary") { Ok(()) } else { Err(Cause::Role(role.to_owned()).into()) }
 }

@@ -138,8 +138,8 @@ impl Server {
             let meaning = "this server is a node of a cluster, and keeps only a part of the locks";
             return Ok(Some(Finding::danger("topology", "cluster", meaning).fix("use redis-cluster://HOST,HOST")));
         }
-        if let "slave" | "replica" = self.info.one_of(&["role"], &["master", "primary", "slave", "replica"])? {
-            let meaning = "this server is a replica, and refuses locks";
+        if !matches!(self.info.field(&["role"])?, "master" | "primary") {
+            let meaning = "this server is a replica, so it is refused for locks";
             let fix = "name its master, or use redis-sentinel://HOST,HOST/MASTER";
             return Ok(Some(Finding::danger("topology", "replica", meaning).fix(fix)));
         }
@@ -375,6 +375,7 @@ mod tests {
             "server_mode:sentinel",
             "role:slave",
             "role:replica",
+            "role:active-replica",
             "redis_version:5.0.14",
         ] {
             assert!(findings(info).iter().any(|finding| finding.level == Level::Danger), "{info}");
