@@ -294,11 +294,7 @@ fn servers_that_cannot_be_used_are_refused_with_a_sentence() {
     for (option, code, message) in [
         (format!("redis=redis://{free}"), 69, format!("redis: cannot connect to {free} (")),
         (format!("redis=redis://:{PASSWORD}@{}", master.addr()), 69, "check user and password".to_owned()),
-        (
-            format!("redis={}", replica.url()),
-            69,
-            format!("redis: {} is a replica, which refuses writes; name its master", replica.addr()),
-        ),
+        (format!("redis={}", replica.url()), 69, format!("{} has the role `replica`", replica.addr())),
         (format!("redis=redis://{}", old_redis()), 69, "is Redis 5.0.14, and 6.0 or newer is needed".to_owned()),
         (format!("etcd=http://{free}"), 69, format!("etcd: cannot connect to {free} (")),
         (format!("zookeeper={free}"), 69, format!("zookeeper: cannot connect to {free} (")),

@@ -30,6 +30,11 @@ pub(crate) struct Fixture {
 }
 
 impl Fixture {
+    /// How many requests have passed the proxy. The question for the role does not count, because it travels with one.
+    pub(crate) fn sent(&self) -> u64 {
+        self.proxy.counts().iter().filter(|(command, _)| *command != "HELLO").map(|(_, count)| count).sum()
+    }
+
     pub(crate) fn new() -> Self {
         let server = RedisServer::start().unwrap();
         let proxy = Proxy::start(server.addr()).unwrap();

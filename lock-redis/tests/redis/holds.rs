@@ -97,10 +97,9 @@ async fn a_free_hold_costs_two_requests_and_few_commands() {
     for (backend, claim) in [(&fair as &dyn Backend, reader()), (&*token, permit(8))] {
         // The server gets the scripts.
         backend.release(&acquire(backend, &claim).await).await.unwrap();
-        let requests = || fixture.proxy.counts().values().sum::<u64>();
-        let (before, monitor) = (requests(), fixture.server.monitor().unwrap());
+        let (before, monitor) = (fixture.sent(), fixture.server.monitor().unwrap());
         backend.release(&acquire(backend, &claim).await).await.unwrap();
-        assert_eq!(requests() - before, 2);
+        assert_eq!(fixture.sent() - before, 2);
         assert_eq!(monitor.commands().unwrap().iter().filter(|command| command.is_from_script()).count(), 15);
     }
 }

@@ -4,7 +4,7 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::future::{join, join_all};
 use lock_core::backend::{Backend, Renew};
@@ -29,7 +29,7 @@ async fn acquiring_releasing_and_renewing_a_batch_take_one_round_trip_each() {
     let backends =
         [fixture.token(TEST_LIMIT).await, without_fencing(&fixture).await, fixture.reentrant(TEST_LIMIT).await];
     for (number, backend) in backends.iter().enumerate() {
-        let sent = || fixture.proxy.counts().values().sum::<u64>();
+        let sent = || fixture.sent();
         let lock = fixed(backend, TTL).lock("a").unwrap();
         let before = sent();
         let guard = lock.acquire().await.unwrap();
@@ -50,6 +50,27 @@ async fn acquiring_releasing_and_renewing_a_batch_take_one_round_trip_each() {
         let (renewed, ()) = join(backend.renew(&batch), all_sent).await;
         assert!(renewed.iter().all(Result::is_ok), "{renewed:?}");
     }
+}
+
+#[tokio::test]
+async fn the_question_for_the_role_costs_no_round_trip_and_is_asked_once_a_second() {
+    let fixture = Fixture::new();
+    let lock = fixed(&fixture.token(TEST_LIMIT).await, TTL).lock("a").unwrap();
+    // The client relies on the role for a second.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let answer = fixture.proxy.when(Request::command("HELLO")).hold_reply();
+    let before = fixture.sent();
+    let both_sent = async {
+        answer.seen().await;
+        eventually("the request follows the question", async || fixture.sent() > before).await;
+        answer.release();
+    };
+    let (began, questions) = (Instant::now(), fixture.proxy.count("HELLO"));
+    join(lock.run(async |_| ()), both_sent).await.0.unwrap();
+    for _ in 0..100 {
+        lock.run(async |_| ()).await.unwrap();
+    }
+    assert!(fixture.proxy.count("HELLO") - questions <= began.elapsed().as_secs() + 1);
 }
 
 #[tokio::test]

@@ -122,13 +122,13 @@ async fn the_client_does_not_wait_until_silent_sentinels_have_timed_out() {
     let options = ConnectionOptions::new().with_request_limit(LIMIT).with_connect_limit(LONG * 100);
     let holder = Holder::new(&redis, "a", options).await;
     holder.sentinels.iter().for_each(Proxy::black_hole);
-    let logins = holder.master.count("HELLO");
+    let logins = holder.master.count("CLIENT");
     holder.master.cut_connections();
     // Each further request would start an attempt with a shorter timeout.
     for _ in 0..3 {
         holder.renews().await;
     }
-    eventually("the client logs in", async || holder.master.count("HELLO") > logins).await;
+    eventually("the client logs in", async || holder.master.count("CLIENT") > logins).await;
     holder.assert_stays().await;
 }
 

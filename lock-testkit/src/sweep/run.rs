@@ -18,6 +18,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use lock_core::backend::Backend;
+use lock_core::cli::RECORD_SEPARATOR;
 use lock_core::{ErrorKind, Lease, Lock, LockKey, Locks, Mode, Moment, Options, Owner};
 use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
@@ -34,6 +35,7 @@ use super::plot::Topic;
 use super::target::Target;
 use super::timeline::{Timeline, lock};
 use crate::fault::Scripts;
+use crate::support::fixed_claim;
 
 /// How long a step or the clean-up may take. The entries of waiters end by themselves within half of this time.
 const STEP_TIMEOUT: Duration = Duration::from_secs(40);
@@ -317,6 +319,13 @@ impl Run {
     /// Returns whether the rival got the lock. It releases the lock at once.
     async fn rival_tries(&self, checks: &Checks, mode: Mode) -> bool {
         let attempt = async {
+            // Only a backend takes the key of a record as a lock.
+            if checks.key.as_str().contains(RECORD_SEPARATOR) {
+                let backend = self.rival.backend();
+                let claim = fixed_claim(checks.key.as_str(), self.ttl);
+                let Some(grant) = backend.try_acquire(&claim).await? else { return Ok(false) };
+                return backend.release(&grant).await.map(|_| true);
+            }
             let wanted = lock_of(&self.rival, &checks.key, Lease::renewed(self.ttl)).with_mode(mode);
             let Some(guard) = wanted.try_acquire().await? else { return Ok(false) };
             checks.ends(checks.granted("rival", mode, &guard), Moment::now());

@@ -73,9 +73,6 @@ impl Client for RedisClient {
         for url in urls {
             let server = Connection::connect(url).await?.server();
             let Some(info) = Info::read(url).await else { continue };
-            if info.field("role") == Some("slave") {
-                return Err(format!("redis: {server} is a replica, which refuses writes; name its master").into());
-            }
             if info.field("cluster_enabled") == Some("1") {
                 return Err(format!("redis: {server} is a node of a Redis Cluster; name a single Redis server").into());
             }

@@ -53,7 +53,9 @@ pub(crate) fn too_large(servers: &Servers) -> Result<(), Failure> {
 pub(crate) fn requests(servers: &Servers) -> Result<(), Failure> {
     let proxies = servers.deployment.proxies()?;
     let client = servers.client_through(&proxies);
-    let requests = || proxies[0].counts().values().sum::<u64>();
+    // On Redis, the question for the server's role travels with a request.
+    let requests =
+        || proxies[0].counts().iter().filter(|(name, _)| *name != "HELLO").map(|(_, count)| count).sum::<u64>();
     block_on(async {
         // A fixed lease sends no renewals, and the first use loads the scripts.
         let locks = client.connect(Options::new().with_lease(Lease::fixed(Duration::from_secs(600)))).await?;
