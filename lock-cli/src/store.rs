@@ -78,6 +78,7 @@ impl Store {
     }
 
     /// A password may really end with a space. So the login is cleaned only after the store has refused it as written.
+    #[allow(clippy::future_not_send, reason = "hasp has one thread, and a bound cannot name the future of `attempt`")]
     async fn reach<T>(&mut self, attempt: impl AsyncFn(&mut Kind) -> Result<T, Error>) -> Result<T, Failure> {
         let mut connected = without_repeats(self.reach_as_written(&attempt)).await;
         if connected.as_ref().is_err_and(is_refused_login)

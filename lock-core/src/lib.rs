@@ -27,7 +27,6 @@ pub mod blocking;
 #[doc(hidden)]
 pub mod cli;
 mod clock;
-mod deprecated;
 mod driver;
 mod error;
 mod fence;
@@ -58,8 +57,6 @@ pub mod tls;
 
 pub use advice::{Advice, Remedy};
 pub use clock::Moment;
-#[doc(hidden)]
-pub use deprecated::*;
 pub use error::{Effect, Error, ErrorKind, Result};
 pub use fence::{Fence, FencingToken};
 pub use follower::{Follower, Sighting};

@@ -2,7 +2,6 @@
 
 #[doc(hidden)]
 pub mod cli;
-mod deprecated;
 mod diagnosis;
 mod endpoints;
 mod error;
@@ -21,7 +20,5 @@ mod recipe;
 #[cfg(test)]
 mod tests;
 
-#[doc(hidden)]
-pub use deprecated::*;
 pub use etcd::Etcd;
 pub use options::{EtcdOptions, Names};

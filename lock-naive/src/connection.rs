@@ -69,8 +69,10 @@ impl Connection {
         options: NaiveOptions,
         strategy: &'static str,
     ) -> Result<Self> {
+        if let Some(problem) = options.problem() {
+            return Err(Error::new(ErrorKind::InvalidInput, Effect::None, strategy, "connect", problem));
+        }
         let connection = Self { transport: Arc::new(transport), server, strategy, growth: options.growth(), options };
-        connection.check_options("connect")?;
         let server = &connection.server;
         let max_wait = connection.options.login_timeout();
         let opened = timeout(max_wait, connection.transport.open(max_wait)).await;
@@ -174,14 +176,7 @@ impl Connection {
         Keys { prefix: &self.options.prefix, strategy: self.strategy }
     }
 
-    fn check_options(&self, operation: &'static str) -> Result<()> {
-        let refused = |message| Error::new(ErrorKind::InvalidInput, Effect::None, self.strategy, operation, message);
-        self.options.problem().map(refused).map_or(Ok(()), Err)
-    }
-
     async fn send<T: FromRedisValue>(&self, operation: &'static str, command: &Cmd) -> Result<T> {
-        // Checked for each request, because `with_config` replaces the options and cannot return an error.
-        self.check_options(operation)?;
         let max_wait = self.options.request_limit;
         let since = Moment::now();
         let mut sent = false;

@@ -2,7 +2,6 @@
 
 mod blind_delete;
 mod connection;
-mod deprecated;
 mod error;
 mod getset;
 mod keys;
@@ -14,8 +13,6 @@ mod tests;
 mod transport;
 
 pub use blind_delete::BlindDelete;
-#[doc(hidden)]
-pub use deprecated::*;
 pub use getset::GetSet;
 pub use options::NaiveOptions;
 pub use setnx_expire::SetnxExpire;

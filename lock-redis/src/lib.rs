@@ -19,7 +19,6 @@
 #[doc(hidden)]
 pub mod cli;
 mod connection;
-mod deprecated;
 mod error;
 #[cfg(feature = "lab")]
 #[doc(hidden)]
@@ -36,8 +35,6 @@ pub use connection::{
 /// The crate of the pool that [`Connection::from_pool`] and [`Connection::with_pool`] take.
 #[cfg(feature = "deadpool")]
 pub use deadpool_redis;
-#[doc(hidden)]
-pub use deprecated::*;
 /// The client library whose types the constructors of [`Connection`] take.
 pub use redis;
 #[doc(hidden)]

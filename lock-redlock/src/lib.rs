@@ -3,7 +3,6 @@
 mod algorithm;
 mod ask;
 mod batch;
-mod deprecated;
 mod entry;
 mod error;
 mod fencing;

@@ -200,7 +200,7 @@ impl Redlock {
         Ok(redlock)
     }
 
-    pub(crate) fn from_nodes(nodes: Vec<Node>, options: RedlockOptions) -> Result<Self> {
+    fn from_nodes(nodes: Vec<Node>, options: RedlockOptions) -> Result<Self> {
         options.check()?;
         if nodes.is_empty() {
             return Err(invalid("the list of nodes is empty; give at least one node, preferably three or five"));

@@ -150,9 +150,6 @@ use std::time::Duration;
 use lock_core::Moment;
 
 pub use self::actor::{Actor, Attempt, Hold, Probe};
-// The name of the preview. An alias could warn, but `use Observable::Stuck` does not work with one.
-#[doc(hidden)]
-pub use self::anomaly::Anomaly as Observable;
 pub use self::anomaly::{Anomaly, Violation};
 pub use self::counter::GuardedCounter;
 use self::event::nanos;

@@ -23,7 +23,6 @@
 //! | [`sweep`] | disturbs each message of a backend in each way, and checks that a lock never has too many holders |
 //! | [`driver`] | turns a backend into a program that Hasp's comparison can measure and test with faults |
 
-mod deprecated;
 pub mod driver;
 pub mod fault;
 pub mod history;

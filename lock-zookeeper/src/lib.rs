@@ -2,7 +2,6 @@
 
 #[doc(hidden)]
 pub mod cli;
-mod deprecated;
 mod error;
 mod listing;
 mod naming;
@@ -15,8 +14,6 @@ mod sessions;
 mod tests;
 mod zookeeper;
 
-#[doc(hidden)]
-pub use deprecated::*;
 pub use naming::Naming;
 pub use options::ZooKeeperOptions;
 pub use zookeeper::ZooKeeper;

@@ -10,30 +10,26 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 source scripts/common.sh
 source scripts/stores.sh
 
-# The version before the first release. Only its examples must keep working.
-readonly PREVIEW="preview ea41c7e43f26c0202b86a029be5476e848e00711"
-
 CARGO_TARGET_DIR=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
 export CARGO_TARGET_DIR
 readonly SCRATCH=$CARGO_TARGET_DIR/compat
 readonly WORKSPACE=$SCRATCH/workspace
 
 main() {
-    local stores only_latest=false arguments=() releases versions version examples=()
+    local stores only_latest=false arguments=() releases version examples=()
     # With an example among the targets, cargo adds the features that the tests need.
     local targets=(--example hold_a_lock --bin hasp --bin compat-client --bin compat-trials)
     stores=$(chosen_stores "$@")
     read_options "$@"
     mapfile -t releases <testing/compat/releases.txt
-    versions=("$PREVIEW" "${releases[@]}")
-    if $only_latest; then releases=("${releases[-1]}") versions=("${versions[-1]}"); fi
-    for version in "${versions[@]}"; do unpack "${version% *}" "${version#* }"; done
+    if $only_latest; then releases=("${releases[-1]}"); fi
+    for version in "${releases[@]}"; do unpack "${version% *}" "${version#* }"; done
 
     echo "Building the programs and examples of earlier versions"
     local earlier_targets=()
     create_workspace
     if [ ${#arguments[@]} -eq 0 ]; then
-        for version in "${versions[@]}"; do add_examples "${version% *}"; done
+        for version in "${releases[@]}"; do add_examples "${version% *}"; done
     fi
     for version in "${releases[@]}"; do add_programs "${version% *}"; done
     # Today's crates come first, because a build in the scratch workspace would put its paths into them.
@@ -174,7 +170,7 @@ MANIFEST
 run_example() {
     local output options=()
     # Up to 0.1.3, the backend of the lesson has the flaw that this trial finds.
-    if [[ $2 == own_backend_@(preview|0_1_[0-3]) ]]; then options=(--skip an_overtaken_renewal_does_not_shorten); fi
+    if [[ $2 == own_backend_0_1_[0-3] ]]; then options=(--skip an_overtaken_renewal_does_not_shorten); fi
     if output=$(timeout --foreground 120 "$CARGO_TARGET_DIR/debug/examples/$2" "${options[@]}" 2>&1); then
         echo "example $1 ... ok"
     else

@@ -2,7 +2,7 @@
 
 use std::{env, fs};
 
-use lock_core::Guarantees;
+use lock_core::backend::Guarantees;
 use lock_core::backend::{Fencing, NodeFailure, WakeUp};
 
 const STRATEGIES: &[(&str, Guarantees)] = &[

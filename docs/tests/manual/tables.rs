@@ -110,7 +110,7 @@ fn median(workload: &str, name: &str) -> f64 {
 /// Checks that the page's table has the setters of the type `name`, and the value of each plain field of `defaults`.
 fn check_options(page: &str, name: &str, defaults: &dyn Debug) {
     let listing = read(&format!("api/{}.txt", name.split("::").next().unwrap().replace('_', "-")));
-    let methods = listing.lines().filter(|line| !line.contains("deprecated"));
+    let methods = listing.lines();
     let methods = methods.filter_map(|line| line.split_once(&format!("fn {name}::"))?.1.split('(').next());
     let setters: BTreeSet<_> = methods.filter(|method| method.starts_with("with")).collect();
     // The page of Redis has a table for each type.
