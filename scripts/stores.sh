@@ -60,7 +60,9 @@ stores_in_lab() { tr ' ' '\n' <<<"$1" | grep -vx mysql || true; }
 refuse_outside_lab() {
     local named
     named=$(values_of --stores "$@" && values_of --strategy "$@")
-    if grep -qx mysql <<<"$named"; then misuse "\`./x $1\` does not support mysql; ./x test, compat, sweep and bench do"; fi
+    if grep -qx mysql <<<"$named"; then
+        misuse "\`./x $1\` does not support mysql; ./x test, compat, sweep and bench do"
+    fi
 }
 
 # What it takes to build the client of a store.

@@ -282,7 +282,7 @@ impl Failure {
                 ),
                 Advice::about(
                     Remedy::Schema,
-                    "name the first schema to keep this client's locks, or the second to share theirs \
+                    "name the second schema to share their locks, or the first if this client has its own there \
                      ({`LeaseOptions::with_schema`})",
                 ),
             ),

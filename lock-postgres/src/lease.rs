@@ -200,7 +200,7 @@ impl Lease {
     ///   [`LeaseOptions::pooler`] is not set.
     /// - `Unavailable` if the server does not answer, or is a replica.
     /// - `Rejected` if the server refuses the user, the password or the database.
-    /// - `Rejected` without a schema, if a `search_path` outside the URL selects one of several sets of tables.
+    /// - `Rejected` without a schema, if the user's `search_path` or `PGOPTIONS` hides tables that it could use.
     ///
     /// # Cancel safety
     ///
@@ -330,8 +330,8 @@ impl Lease {
     /// # Errors
     ///
     /// - `Rejected` if the user lacks a permission.
-    /// - `Rejected` if the tables exist only outside the `search_path`, and neither the options nor the URL name a schema
-    ///   for a second set. Clients of different sets do not exclude each other.
+    /// - `Rejected` if the tables exist only outside the `search_path`, and neither the options nor the URL name a
+    ///   schema for a second set. Clients of different sets do not exclude each other.
     /// - Otherwise as for [`connect_with`](Lease::connect_with).
     ///
     /// # Cancel safety
@@ -519,5 +519,5 @@ impl fmt::Debug for Lease {
 
 /// Whether the environment sets the `search_path`, so that the URL does not show it.
 fn is_path_in_variable() -> bool {
-    env::var("PGOPTIONS").is_ok_and(|options| options.contains("search_path"))
+    env::var("PGOPTIONS").is_ok_and(|options| options.to_ascii_lowercase().replace('-', "_").contains("search_path"))
 }

@@ -438,16 +438,13 @@ fn as_written<'a>(what: &str, text: &'a str) -> &'a str {
 /// The path that follows `local`. It must be absolute, so that it means the same locks for each user, and in each
 /// working directory.
 fn directory(address: &str) -> Result<String, String> {
-    /// Without its prefix, the new URL would name other locks.
-    const KEEP_PARAMETERS: &str = "keep any `?` with its parameters, and before it write";
-
     let directory = address.strip_prefix(':').map_or_default(input::clean);
     if directory.is_empty() {
         let problem = "names no directory; write local:/PATH, the same for all users of a lock";
         #[cfg(feature = "local")]
         if let Some(former) = lock_local::former_default_directory() {
             let former = encoded_path(&former);
-            return refuse(&format!("{problem}; for this user's present locks, {KEEP_PARAMETERS} local:{former}"));
+            return refuse(&format!("{problem}; to keep this user's locks, write local:{former} and any parameters"));
         }
         return refuse(problem);
     }
@@ -461,8 +458,8 @@ fn directory(address: &str) -> Result<String, String> {
     match path::absolute(&written).map(|absolute| encoded_path(&absolute)) {
         Ok(absolute) if written.is_absolute() => Ok(absolute),
         Ok(absolute) => refuse(&format!(
-            "has a relative path, so each working directory would have its own locks; {KEEP_PARAMETERS} \
-             local:{absolute}"
+            "has a relative path, so each working directory would have its own locks; write local:{absolute} and any \
+             parameters"
         )),
         Err(error) => refuse(&format!("has a directory that cannot be found ({error}); write local:/PATH")),
     }

@@ -1,6 +1,7 @@
 //! Which of the processes that a command leaves behind are still its work. All are, unless the script has detached them
 //! with `setsid` or `nohup`.
 
+use std::collections::BTreeSet;
 use std::fs;
 
 use nix::sys::signal::Signal;
@@ -12,20 +13,25 @@ use crate::signals::{is_ignored, is_ignored_by};
 /// bash and zsh put the path of each program that they start into this variable.
 pub(super) const STARTED_AS: &str = "_";
 
-/// The descendants of this process that are work, apart from the `observer`. The result may change at any moment,
-/// because a script can end before its `nohup` has started.
-pub(super) fn work(observer: Pid) -> Vec<Pid> {
-    let is_work = |child: &Pid| *child != observer && !is_detached(*child);
+/// The children of this process that are detached. The result may change at any moment, because a script can end before
+/// its `nohup` has started.
+pub(super) fn daemons() -> BTreeSet<Pid> {
+    descendants::children(getpid()).into_iter().filter(|child| is_detached(*child)).collect()
+}
+
+/// The descendants of this process, without the `observer`, the `daemons` and theirs.
+pub(super) fn work(observer: Pid, daemons: &BTreeSet<Pid>) -> Vec<Pid> {
+    let is_work = |child: &Pid| *child != observer && !daemons.contains(child);
     descendants::below(getpid(), |parent| descendants::children(parent).into_iter().filter(is_work).collect())
 }
 
 /// The names and ids of `processes`, for a message.
 pub(super) fn describe(processes: &[Pid]) -> String {
     let describe = |process: &Pid| {
-        let name = fs::read(format!("/proc/{process}/comm")).unwrap_or_default();
-        format!("{} (pid {process})", String::from_utf8_lossy(&name).trim_end())
+        let name = fs::read(format!("/proc/{process}/comm")).ok()?;
+        Some(format!("{} (pid {process})", String::from_utf8_lossy(&name).trim_end()))
     };
-    processes.iter().map(describe).collect::<Vec<_>>().join(", ")
+    processes.iter().filter_map(describe).collect::<Vec<_>>().join(", ")
 }
 
 /// Another process group alone does not count, because `timeout` and `set -m` create one too.

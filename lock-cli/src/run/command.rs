@@ -1,9 +1,11 @@
 //! The command: how it starts, and how it gets signals.
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::io;
 use std::os::unix::process::CommandExt;
 use std::process::{self, Stdio};
+use std::sync::OnceLock;
 
 use clap::Args;
 use nix::sys::prctl::set_pdeathsig;
@@ -15,7 +17,7 @@ use super::launcher::{LAUNCHER, pid_of};
 use super::terminal::{Terminal, is_interactive};
 use super::{EXECUTE, OBSERVE, Options, PROGRAM, descendants, script, signals};
 use crate::failure::Failure;
-use crate::signals::{exit_code, is_ignored_by};
+use crate::signals::{INTERRUPTING, exit_code, is_ignored_by};
 use crate::store::Store;
 
 pub(super) const FENCING_TOKEN: &str = "HASP_FENCING_TOKEN";
@@ -24,7 +26,7 @@ pub(super) const FENCING_TOKENS: &str = "HASP_FENCING_TOKENS";
 const NEW_GROUP: Pid = Pid::from_raw(0);
 
 /// The running command. It leads a process group of its own.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(super) struct StartedCommand {
     /// The id of the command's process, and so of its group.
     pub(super) group: Pid,
@@ -34,6 +36,8 @@ pub(super) struct StartedCommand {
     forwards_signals: bool,
     /// Whether the command has ended by itself. Only its background work then counts, and a daemon is left alone.
     pub(super) is_remainder: bool,
+    /// The daemons when the work was first told to end. Work that looks detached only later is still stopped.
+    spared: OnceLock<BTreeSet<Pid>>,
 }
 
 impl StartedCommand {
@@ -45,7 +49,13 @@ impl StartedCommand {
         let group = pid_of(command.process_group(0).spawn()?.id());
         let observer = start_observer(group)?;
         kill(group, signals::PROCEED)?;
-        Ok(Self { group, observer, forwards_signals: options.single_child, is_remainder: false })
+        Ok(Self {
+            group,
+            observer,
+            forwards_signals: options.single_child,
+            is_remainder: false,
+            spared: OnceLock::new(),
+        })
     }
 
     /// Stands for what the command has left behind from now on, and starts a new observer. If the group is gone, the
@@ -59,9 +69,12 @@ impl StartedCommand {
     }
 
     /// Sends a signal to the group, or only to a command that forwards it. Both may have ended already.
-    pub(super) fn signal(self, signal: Signal) {
+    pub(super) fn signal(&self, signal: Signal) {
         // No program forwards these, because a terminal sends them to the whole group.
         let is_for_all = matches!(signal, Signal::SIGTSTP | Signal::SIGCONT | Signal::SIGWINCH);
+        if INTERRUPTING.contains(&signal) {
+            self.begin_to_stop();
+        }
         if self.is_remainder {
             // A daemon that `nohup` has started is in the group too.
             for pid in self.processes().into_iter().filter(|pid| getpgid(Some(*pid)) == Ok(self.group)) {
@@ -75,14 +88,15 @@ impl StartedCommand {
     }
 
     /// Asks all processes of the command to end, also those that have left its group.
-    pub(super) fn terminate(self) {
+    pub(super) fn terminate(&self) {
         self.signal(Signal::SIGTERM);
         self.terminate_unreached(Signal::SIGTERM);
     }
 
     /// Sends SIGTERM to each process that has not received `sent`, or ignores it. The others get none, because many
     /// programs take a second signal as the order to skip their clean-up. With `--single-child`, no process gets one.
-    pub(super) fn terminate_unreached(self, sent: Signal) {
+    pub(super) fn terminate_unreached(&self, sent: Signal) {
+        self.begin_to_stop();
         for pid in self.processes() {
             if !self.forwards_signals && (getpgid(Some(pid)) != Ok(self.group) || is_ignored_by(pid, sent)) {
                 let _ = kill(pid, Signal::SIGTERM);
@@ -93,19 +107,36 @@ impl StartedCommand {
     }
 
     /// Kills every process of the command that this user may kill.
-    pub(super) fn kill(self) {
+    pub(super) fn kill(&self) {
+        self.begin_to_stop();
         for pid in self.processes() {
             let _ = kill(pid, Signal::SIGKILL);
         }
     }
 
     /// The ids of the command's processes, for messages.
-    pub(super) fn ids(self) -> Vec<i32> {
+    pub(super) fn ids(&self) -> Vec<i32> {
         self.processes().into_iter().map(Pid::as_raw).collect()
     }
 
-    fn processes(self) -> Vec<Pid> {
-        if self.is_remainder { background::work(self.observer) } else { descendants::all() }
+    /// The running processes of the command.
+    pub(super) fn processes(&self) -> Vec<Pid> {
+        match self.spared.get() {
+            _ if !self.is_remainder => descendants::all(),
+            Some(daemons) => background::work(self.observer, daemons),
+            None => background::work(self.observer, &background::daemons()),
+        }
+    }
+
+    /// Lets a stop reach the daemons too, unless it has begun.
+    pub(super) fn spare_no_daemon(&self) {
+        self.spared.get_or_init(BTreeSet::new);
+    }
+
+    fn begin_to_stop(&self) {
+        if self.is_remainder {
+            self.spared.get_or_init(background::daemons);
+        }
     }
 }
 

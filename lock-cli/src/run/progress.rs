@@ -27,7 +27,7 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    pub(super) fn note(&mut self, event: Event, command: StartedCommand) {
+    pub(super) fn note(&mut self, event: Event, command: &StartedCommand) {
         match event {
             Event::Signal(signal) if INTERRUPTING.contains(&signal) => self.interruption = Some(signal),
             Event::Ended(pid, exit) if pid == command.group && self.exit.is_none() => {
@@ -45,7 +45,7 @@ impl Progress {
     }
 
     /// Asks the observer to end, if the command has ended.
-    pub(super) fn dismiss_observer(&self, command: StartedCommand) {
+    pub(super) fn dismiss_observer(&self, command: &StartedCommand) {
         if self.exit.is_some() && !self.observer_ended {
             observer::dismiss(command.observer);
         }

@@ -288,38 +288,42 @@ impl Supervisor {
             biased;
             () = self.work_ended(&mut command) => {}
             loss = has_to_stop => {
+                if self.options.restart {
+                    // The next start of the command would start them again.
+                    command.spare_no_daemon();
+                }
                 command.terminate();
                 tokio::select! {
                     biased;
-                    () = self.until(command, |now| now.all_ended) => {}
-                    () = times.time_to_kill(held, loss) => self.kill(command).await,
+                    () = self.until(&command, |now| now.all_ended) => {}
+                    () = times.time_to_kill(held, loss) => self.kill(&command).await,
                 }
             }
         }
+        let left = if command.is_remainder { descendants::ids() } else { Vec::new() };
+        if !left.is_empty() {
+            tracing::warn!("the command has ended, but processes that it started still run without the lock: {left:?}");
+        }
         let Some(exit) = self.progress.exit else { return Outcome::Lost };
-        self.note_end(command, exit);
+        self.note_end(&command, exit);
         if is_lost || self.progress.launcher_died { Outcome::Lost } else { Outcome::Ended(exit) }
     }
 
     /// Waits for the end of the command, and of its background work. If a signal has ended it, this waits for all its
     /// processes: a shell ends at once, while the program that it has started still cleans up.
     async fn work_ended(&mut self, command: &mut StartedCommand) {
-        self.command_ended(*command).await;
+        self.command_ended(command).await;
         if self.progress.stopped_by().is_none() && !self.progress.all_ended {
             self.background_work_ended(command).await;
         }
         if let Some(signal) = self.progress.stopped_by() {
             self.end_requested = Some(signal);
-            return self.stop_the_rest(*command, signal).await;
-        }
-        let left = if command.is_remainder { descendants::ids() } else { Vec::new() };
-        if !left.is_empty() {
-            tracing::warn!("the command has ended, but processes that it started still run without the lock: {left:?}");
+            self.stop_the_rest(command, signal).await;
         }
     }
 
     /// Waits until the command has ended, and it is known whether a signal was the cause.
-    async fn command_ended(&mut self, command: StartedCommand) {
+    async fn command_ended(&mut self, command: &StartedCommand) {
         self.until(command, |now| now.has_ended() || now.launcher_died).await;
         // A late signal matters only for the record of the run, and for processes that are left.
         let records_success = self.options.once.records_last();
@@ -331,7 +335,7 @@ impl Supervisor {
     }
 
     /// Ends the processes that are left after `signal` has stopped the command.
-    async fn stop_the_rest(&mut self, command: StartedCommand, signal: Signal) {
+    async fn stop_the_rest(&mut self, command: &StartedCommand, signal: Signal) {
         if !self.progress.launcher_died {
             if self.progress.interruption == Some(signal) {
                 command.terminate_unreached(signal);
@@ -349,7 +353,7 @@ impl Supervisor {
     }
 
     /// Kills all processes of the command, and waits until they have ended.
-    async fn kill(&mut self, command: StartedCommand) {
+    async fn kill(&mut self, command: &StartedCommand) {
         const INTERVAL: Duration = Duration::from_millis(10);
         const MAX_ROUNDS: u32 = 200;
 
@@ -368,7 +372,7 @@ impl Supervisor {
     }
 
     /// Handles events until the condition holds. Cancel safe.
-    async fn until(&mut self, command: StartedCommand, condition: impl Fn(&Progress) -> bool) {
+    async fn until(&mut self, command: &StartedCommand, condition: impl Fn(&Progress) -> bool) {
         while !condition(&self.progress) {
             if command.is_remainder && !self.progress.all_ended {
                 self.look_at_background_work(command).await;
@@ -379,14 +383,14 @@ impl Supervisor {
     }
 
     /// Cancel safe.
-    async fn handle_event(&mut self, command: StartedCommand) {
+    async fn handle_event(&mut self, command: &StartedCommand) {
         let event = self.events.next().await;
         self.progress.note(event, command);
         self.pass_on(event, command);
     }
 
     /// Passes signals on to the command. If the command is suspended, this may suspend the launcher too.
-    fn pass_on(&mut self, event: Event, command: StartedCommand) {
+    fn pass_on(&mut self, event: Event, command: &StartedCommand) {
         match event {
             Event::Signal(signal @ (Signal::SIGCONT | CANNOT_SUSPEND)) => {
                 if signal == CANNOT_SUSPEND && self.needs_terminal {
@@ -417,7 +421,7 @@ impl Supervisor {
 
     /// Handles a stop of the command. If it asks for the terminal and the job has it, the command gets it. Otherwise
     /// the job stops as well, so that the user gets the shell's prompt.
-    fn note_stop(&mut self, command: StartedCommand, signal: Signal) {
+    fn note_stop(&mut self, command: &StartedCommand, signal: Signal) {
         self.needs_terminal = matches!(signal, Signal::SIGTTIN | Signal::SIGTTOU);
         if self.needs_terminal && self.terminal.as_ref().is_some_and(|terminal| terminal.lend_to(command.group)) {
             command.signal(Signal::SIGCONT);
@@ -430,7 +434,7 @@ impl Supervisor {
         }
     }
 
-    fn note_end(&self, command: StartedCommand, exit: Exit) {
+    fn note_end(&self, command: &StartedCommand, exit: Exit) {
         let Some(terminal) = &self.terminal else { return };
         let had_terminal = terminal.take_back_from(command.group);
         if had_terminal && matches!(exit, Exit::Signal(_)) {

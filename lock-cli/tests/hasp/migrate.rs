@@ -53,7 +53,7 @@ fn a_search_path_that_the_url_does_not_show_leads_to_no_other_locks() {
         .unwrap();
     let assert_refused = || {
         for line in ["run k -- true", "migrate"] {
-            let by_variable = outcome(hasp(&server.url(), line).env("PGOPTIONS", "-c search_path=billing"));
+            let by_variable = outcome(hasp(&server.url(), line).env("PGOPTIONS", "--Search-Path=billing"));
             for refused in [run(&server.url_as("app"), line), by_variable] {
                 let names_cure =
                     ["`billing`", "`public`", "?schema="].iter().all(|part| refused.messages.contains(part));

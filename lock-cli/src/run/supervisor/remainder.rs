@@ -29,11 +29,11 @@ impl Supervisor {
             Ok(()) => self.progress.observer_ended = false,
             Err(error) => tracing::warn!("cannot observe the signals to the command's background processes: {error}"),
         }
-        let command = *command;
+        let command = &*command;
 
         let is_over = |now: &Progress| now.all_ended || now.stopped_by().is_some();
         if timeout(REPORT_AFTER, self.until(command, is_over)).await.is_err() {
-            let work = background::describe(&background::work(command.observer));
+            let work = background::describe(&command.processes());
             // A standby must be able to take over from a leader that has failed.
             if self.options.restart && self.progress.exit != Some(Exit::Code(0)) {
                 tracing::warn!("the command has failed; stopping its background processes: {work}");
@@ -50,8 +50,8 @@ impl Supervisor {
     }
 
     /// Handles at most one event, and notes if the work has ended. Cancel safe.
-    pub(super) async fn look_at_background_work(&mut self, command: StartedCommand) {
-        if !background::work(command.observer).is_empty() {
+    pub(super) async fn look_at_background_work(&mut self, command: &StartedCommand) {
+        if !command.processes().is_empty() {
             let _no_event = timeout(INTERVAL, self.handle_event(command)).await;
             return;
         }

@@ -1,7 +1,7 @@
 //! Lists everything that programs may rely on, one line for each thing, so that a break shows in a diff.
 //!
-//! `compat-interface TARGET DIR` reads the workspace in the current directory, with the docs and the programs that cargo
-//! has built in `TARGET`, and writes the listings into `DIR`.
+//! `compat-interface TARGET DIR` reads the workspace in the current directory, with the docs and the programs that
+//! cargo has built in `TARGET`, and writes the listings into `DIR`.
 
 mod hasp;
 mod help;
