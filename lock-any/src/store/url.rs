@@ -444,7 +444,9 @@ fn directory(address: &str) -> Result<String, String> {
         #[cfg(feature = "local")]
         if let Some(former) = lock_local::former_default_directory() {
             let former = encoded_path(&former);
-            return refuse(&format!("{problem}; to keep this user's locks, write local:{former} and any parameters"));
+            return refuse(&format!(
+                "{problem}; for this user's present locks, keep any ?parameters, and write local:{former}"
+            ));
         }
         return refuse(problem);
     }
@@ -458,8 +460,8 @@ fn directory(address: &str) -> Result<String, String> {
     match path::absolute(&written).map(|absolute| encoded_path(&absolute)) {
         Ok(absolute) if written.is_absolute() => Ok(absolute),
         Ok(absolute) => refuse(&format!(
-            "has a relative path, so each working directory would have its own locks; write local:{absolute} and any \
-             parameters"
+            "has a relative path, so each working directory would have its own locks; keep any ?parameters, and write \
+             local:{absolute}"
         )),
         Err(error) => refuse(&format!("has a directory that cannot be found ({error}); write local:/PATH")),
     }

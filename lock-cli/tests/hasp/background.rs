@@ -142,7 +142,7 @@ fn a_stop_reaches_the_detached_child_of_background_work() {
 #[test]
 fn a_leader_that_fails_does_not_keep_the_lock_for_its_workers() {
     let (_directory, store) = local_store();
-    let mut leader = start(&mut hasp(&store, "run --restart k"), "sleep 1000 & echo $!; exit 3");
+    let mut leader = start(&mut hasp(&store, "run --restart k"), "sleep 1000 >&- 2>&- & echo $!; exit 3");
     let worker = pid_from(&mut leader);
     assert_eq!(leader.end().code, 3);
     assert!(!is_running(worker) && status(&store, "k")["held"] == false);

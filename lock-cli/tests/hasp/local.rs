@@ -41,7 +41,7 @@ fn a_relative_directory_is_refused_with_the_url_that_keeps_its_locks() {
     let directory = TempFolder::new("hasp-local?%41 ").unwrap();
     let refused = outcome(hasp("local:locks", "run job -- true").current_dir(directory.path()));
     assert!(refused.code == 64 && !directory.path().join("locks").exists(), "{refused:?}");
-    let (_, store) = refused.messages.strip_suffix(" and any parameters\n").unwrap().rsplit_once("write ").unwrap();
+    let (_, store) = refused.messages.trim_end().rsplit_once("write ").unwrap();
     assert_eq!(run(store, "run job -- true").code, 0);
     assert!(directory.path().join("locks").is_dir());
 }
@@ -49,7 +49,7 @@ fn a_relative_directory_is_refused_with_the_url_that_keeps_its_locks() {
 #[test]
 fn a_url_without_a_directory_is_refused_with_the_former_one() {
     let home = outcome(program("sh").args(["-c", r#"getent passwd "$(id -u)" | cut -d: -f6"#])).output;
-    let former = format!("local:{}/.local/state/hasp/locks and any parameters\n", home.trim_end());
+    let former = format!("keep any ?parameters, and write local:{}/.local/state/hasp/locks\n", home.trim_end());
     for store in ["local", "local?prefix=jobs"] {
         let refused = outcome(hasp(store, "status job").env("HOME", "/elsewhere"));
         assert!(refused.code == 64 && refused.messages.ends_with(&former), "{refused:?}");

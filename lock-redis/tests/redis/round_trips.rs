@@ -10,7 +10,7 @@ use futures_util::future::{join, join_all};
 use lock_core::backend::{Backend, Renew};
 use lock_redis::{Token, TokenOptions};
 use lock_testkit::fault::Request;
-use lock_testkit::support::{TEST_LIMIT, eventually, fixed_claim};
+use lock_testkit::support::{TEST_LIMIT, eventually, fixed_claim, soon};
 
 use crate::fixture::{Fixture, fixed, open};
 
@@ -61,7 +61,7 @@ async fn the_question_for_the_role_costs_no_round_trip_and_is_asked_once_a_secon
     let answer = fixture.proxy.when(Request::command("HELLO")).hold_reply();
     let before = fixture.sent();
     let both_sent = async {
-        answer.seen().await;
+        soon(answer.seen()).await;
         eventually("the request follows the question", async || fixture.sent() > before).await;
         answer.release();
     };
