@@ -1,5 +1,5 @@
 //! Which of the processes that a command leaves behind are still its work. All are, unless the script has detached them
-//! with `setsid` or `nohup`.
+//! with `setsid` or `nohup`. Ignoring SIGHUP is a sign of `nohup` only if the command itself has not ignored it.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -8,20 +8,40 @@ use nix::sys::signal::Signal;
 use nix::unistd::{Pid, getpid, getsid};
 
 use super::descendants;
-use crate::signals::{is_ignored, is_ignored_by};
+use crate::signals::is_ignored_by;
 
 /// bash and zsh put the path of each program that they start into this variable.
 pub(super) const STARTED_AS: &str = "_";
 
-/// The children of this process that are detached. The result may change at any moment, because a script can end before
-/// its `nohup` has started.
-pub(super) fn daemons() -> BTreeSet<Pid> {
-    descendants::children(getpid()).into_iter().filter(|child| is_detached(*child)).collect()
+/// The processes that are no work. Each id is that of a process, or of a session whose members are all detached.
+#[derive(Debug, Default)]
+pub(super) struct Daemons(BTreeSet<Pid>);
+
+impl Daemons {
+    /// The children of this process that are detached. The result may change at any moment, because a script can end
+    /// before its `nohup` has started.
+    pub(super) fn find(command_ignored_hang_up: bool) -> Self {
+        let is_daemon = |child: &Pid| is_detached(*child, command_ignored_hang_up);
+        Self(descendants::children(getpid()).into_iter().filter(is_daemon).collect())
+    }
+
+    /// Adds their descendants and sessions, so that a daemon's child is still known when its parent has ended.
+    pub(super) fn with_offspring(mut self) -> Self {
+        let offspring = self.0.iter().flat_map(|daemon| descendants::below(*daemon, descendants::children));
+        self.0.extend(offspring.collect::<Vec<_>>());
+        let sessions = self.0.iter().map(|daemon| getsid(Some(*daemon))).filter(|session| *session != getsid(None));
+        self.0.extend(sessions.flatten().collect::<Vec<_>>());
+        self
+    }
+
+    fn include(&self, process: Pid) -> bool {
+        self.0.contains(&process) || getsid(Some(process)).is_ok_and(|session| self.0.contains(&session))
+    }
 }
 
 /// The descendants of this process, without the `observer`, the `daemons` and theirs.
-pub(super) fn work(observer: Pid, daemons: &BTreeSet<Pid>) -> Vec<Pid> {
-    let is_work = |child: &Pid| *child != observer && !daemons.contains(child);
+pub(super) fn work(observer: Pid, daemons: &Daemons) -> Vec<Pid> {
+    let is_work = |child: &Pid| *child != observer && !daemons.include(*child);
     descendants::below(getpid(), |parent| descendants::children(parent).into_iter().filter(is_work).collect())
 }
 
@@ -35,23 +55,24 @@ pub(super) fn describe(processes: &[Pid]) -> String {
 }
 
 /// Another process group alone does not count, because `timeout` and `set -m` create one too.
-fn is_detached(process: Pid) -> bool {
-    getsid(Some(process)) != getsid(None) || has_nohup(process) || only_waits_for_detached(process)
+fn is_detached(process: Pid, command_ignored_hang_up: bool) -> bool {
+    getsid(Some(process)) != getsid(None)
+        || (!command_ignored_hang_up && is_ignored_by(process, Signal::SIGHUP))
+        || names_nohup(process)
+        || only_waits_for(process, |child| is_detached(child, command_ignored_hang_up))
 }
 
-fn has_nohup(process: Pid) -> bool {
-    // If `hasp` itself ignores the signal, all its descendants do.
-    let ignores_hang_up = is_ignored_by(process, Signal::SIGHUP) && !is_ignored(Signal::SIGHUP);
-    // Some programs, such as Node.js, stop ignoring it.
-    let names_nohup = |variable: &str| {
-        variable.split_once('=').is_some_and(|(name, path)| name == STARTED_AS && path.ends_with("/nohup"))
-    };
-    let environment = || fs::read(format!("/proc/{process}/environ")).unwrap_or_default();
-    ignores_hang_up || String::from_utf8_lossy(&environment()).split('\0').any(names_nohup)
+/// Some programs, such as Node.js, stop ignoring SIGHUP.
+fn names_nohup(process: Pid) -> bool {
+    let environment = fs::read(format!("/proc/{process}/environ")).unwrap_or_default();
+    String::from_utf8_lossy(&environment)
+        .split('\0')
+        .filter_map(|variable| variable.split_once('='))
+        .any(|(name, path)| name == STARTED_AS && path.ends_with("/nohup"))
 }
 
 /// For `cd DIRECTORY && nohup DAEMON &`, bash leaves a subshell that waits for the daemon.
-fn only_waits_for_detached(process: Pid) -> bool {
+fn only_waits_for(process: Pid, is_detached: impl Fn(Pid) -> bool) -> bool {
     let children = descendants::children(process);
     // The second list excludes a subshell that has started its next step in the meantime.
     !children.is_empty()

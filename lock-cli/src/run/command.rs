@@ -1,6 +1,5 @@
 //! The command: how it starts, and how it gets signals.
 
-use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::io;
 use std::os::unix::process::CommandExt;
@@ -12,7 +11,7 @@ use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::{SigSet, Signal, kill, killpg};
 use nix::unistd::{Pid, getpgid, getpgrp, getppid};
 
-use super::background::{self, STARTED_AS};
+use super::background::{self, Daemons, STARTED_AS};
 use super::launcher::{LAUNCHER, pid_of};
 use super::terminal::{Terminal, is_interactive};
 use super::{EXECUTE, OBSERVE, Options, PROGRAM, descendants, script, signals};
@@ -36,8 +35,10 @@ pub(super) struct StartedCommand {
     forwards_signals: bool,
     /// Whether the command has ended by itself. Only its background work then counts, and a daemon is left alone.
     pub(super) is_remainder: bool,
+    /// Whether the command has ignored SIGHUP, which its work then inherits.
+    ignored_hang_up: bool,
     /// The daemons when the work was first told to end. Work that looks detached only later is still stopped.
-    spared: OnceLock<BTreeSet<Pid>>,
+    spared: OnceLock<Daemons>,
 }
 
 impl StartedCommand {
@@ -54,14 +55,16 @@ impl StartedCommand {
             observer,
             forwards_signals: options.single_child,
             is_remainder: false,
+            ignored_hang_up: false,
             spared: OnceLock::new(),
         })
     }
 
     /// Stands for what the command has left behind from now on, and starts a new observer. If the group is gone, the
     /// observer leads a new one, because the old id may be given to another program.
-    pub(super) fn become_remainder(&mut self) -> io::Result<()> {
+    pub(super) fn become_remainder(&mut self, ignored_hang_up: bool) -> io::Result<()> {
         self.is_remainder = true;
+        self.ignored_hang_up = ignored_hang_up;
         self.forwards_signals = false;
         self.observer = start_observer(self.group).or_else(|_no_group| start_observer(NEW_GROUP))?;
         self.group = getpgid(Some(self.observer))?;
@@ -124,18 +127,18 @@ impl StartedCommand {
         match self.spared.get() {
             _ if !self.is_remainder => descendants::all(),
             Some(daemons) => background::work(self.observer, daemons),
-            None => background::work(self.observer, &background::daemons()),
+            None => background::work(self.observer, &Daemons::find(self.ignored_hang_up)),
         }
     }
 
     /// Lets a stop reach the daemons too, unless it has begun.
     pub(super) fn spare_no_daemon(&self) {
-        self.spared.get_or_init(BTreeSet::new);
+        self.spared.get_or_init(Daemons::default);
     }
 
     fn begin_to_stop(&self) {
         if self.is_remainder {
-            self.spared.get_or_init(background::daemons);
+            self.spared.get_or_init(|| Daemons::find(self.ignored_hang_up).with_offspring());
         }
     }
 }

@@ -7,11 +7,11 @@ use std::thread;
 
 use nix::errno::Errno;
 use nix::sys::signal::{SigSet, Signal};
-use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
+use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid, waitpid};
 use nix::unistd::Pid;
 use tokio::sync::{Notify, mpsc};
 
-use crate::signals::exit_code;
+use crate::signals::{exit_code, is_ignored, is_ignored_by};
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Event {
@@ -52,7 +52,10 @@ pub(super) struct Events {
     receiver: mpsc::Receiver<Event>,
     /// Notified at each SIGCHLD, from the first command on.
     child_signal: Option<Arc<Notify>>,
-    has_children: bool,
+    /// The command, until the last child has ended.
+    command: Option<Pid>,
+    /// Whether the command ignored SIGHUP when it started or ended.
+    pub(super) command_ignored_hang_up: bool,
 }
 
 impl Events {
@@ -72,11 +75,11 @@ impl Events {
             // Without a receiver, this process is about to end.
             let _ = events.blocking_send(Event::LauncherDied);
         })?;
-        Ok(Self { _sender: sender, receiver, child_signal: None, has_children: false })
+        Ok(Self { _sender: sender, receiver, child_signal: None, command: None, command_ignored_hang_up: false })
     }
 
     /// Reports what happens to the children of this thread until the last one has ended.
-    pub(super) fn watch_children(&mut self) -> io::Result<()> {
+    pub(super) fn watch_children(&mut self, command: Pid) -> io::Result<()> {
         if self.child_signal.is_none() {
             let signal = Arc::clone(self.child_signal.insert(Arc::default()));
             // Every thread has inherited a mask that blocks SIGCHLD, so only this call receives it.
@@ -86,7 +89,7 @@ impl Events {
                 }
             })?;
         }
-        self.has_children = true;
+        self.command = Some(command);
         Ok(())
     }
 
@@ -112,8 +115,17 @@ impl Events {
     }
 
     fn of_children(&mut self) -> Option<Event> {
-        while self.has_children {
-            match waitpid(None, Some(WaitPidFlag::WUNTRACED | WaitPidFlag::WNOHANG | WaitPidFlag::__WNOTHREAD)) {
+        let flags = WaitPidFlag::WUNTRACED | WaitPidFlag::WNOHANG | WaitPidFlag::__WNOTHREAD;
+        while let Some(command) = self.command {
+            // The child stays for now, because its signal masks vanish with it. `waitpid` reports an error again.
+            let child = match waitid(Id::All, flags | WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT) {
+                Ok(WaitStatus::StillAlive) => break,
+                status => status.ok().and_then(|status| status.pid()),
+            };
+            if child == Some(command) {
+                self.command_ignored_hang_up = is_ignored(Signal::SIGHUP) || is_ignored_by(command, Signal::SIGHUP);
+            }
+            match waitpid(child, Some(flags)) {
                 Ok(WaitStatus::Exited(pid, code)) => {
                     return Some(Event::Ended(pid, Exit::Code(u8::try_from(code).unwrap_or(u8::MAX))));
                 }
@@ -121,7 +133,7 @@ impl Events {
                 Ok(WaitStatus::Stopped(pid, signal)) => return Some(Event::Stopped(pid, signal)),
                 Ok(WaitStatus::StillAlive) => break,
                 Err(Errno::ECHILD) => {
-                    self.has_children = false;
+                    self.command = None;
                     return Some(Event::AllEnded);
                 }
                 _ => {}

@@ -252,7 +252,7 @@ impl Supervisor {
         variables.push(("HASP_STORE", self.store.url_for_command()));
         let command = StartedCommand::start(&self.options, &variables, self.job)
             .map_err(|error| Failure::of_system("cannot start the command", &error))?;
-        let mut prepared = self.events.watch_children();
+        let mut prepared = self.events.watch_children(command.group);
         if !self.options.restart {
             prepared = prepared.and_then(|()| release_pipes());
         }

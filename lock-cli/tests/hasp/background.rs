@@ -37,6 +37,8 @@ fn the_lock_is_held_and_the_run_unrecorded_until_the_background_work_has_ended()
         ("cat <&0 &", "cat (pid "),
         ("timeout 1h cat <&0 &", "timeout (pid "),
         ("( (cat <&0 &) & ) <&0", "(pid "),
+        ("trap '' HUP; cat <&0 &", "cat (pid "),
+        ("exec env nohup sh -c 'exec 3<&0; cat <&3 &'", "cat (pid "),
         ("(nohup cat <&0 & cat; true) <&0 &", "bash (pid "),
     ];
     let jobs = jobs.map(|(script, name)| {
@@ -71,6 +73,7 @@ fn a_daemon_does_not_keep_the_lock() {
         "setsid DAEMON &",
         "env nohup DAEMON &",
         "cd / && nohup DAEMON &",
+        "trap '' HUP; nohup DAEMON &",
         // Like Node.js, it stops ignoring SIGHUP.
         "nohup env --default-signal DAEMON &",
         "(sleep 0.3; exec setsid DAEMON) &",
@@ -137,6 +140,33 @@ fn a_stop_reaches_the_detached_child_of_background_work() {
     job.signal(Signal::SIGTERM);
     assert_eq!(job.end().code, 143);
     assert!(!is_running(child));
+}
+
+#[test]
+fn a_stop_spares_the_child_of_a_daemon_that_ends_meanwhile() {
+    // The daemon ends with the input. It starts its child before the stop, or during it.
+    for daemon in ["nohup sh -c 'CHILD; echo $$; read -r _'", "setsid sh -c 'echo $$; read -r _; CHILD'"] {
+        let (directory, store) = local_store();
+        let daemon = daemon.replace("CHILD", "sleep 1000 >&- & echo $! >child");
+        let work = "(trap 'echo stopping; exec sleep 1000' TERM; sleep 1000 & echo $BASHPID >work; wait)";
+        let mut command = hasp(&store, "run --grace 1h k");
+        let mut job =
+            start(command.current_dir(directory.path()), &format!("exec 2>/dev/null; {daemon} <&0 & {work} &"));
+        let pid_in =
+            |file| fs::read_to_string(directory.path().join(file)).ok()?.trim().parse().ok().map(Pid::from_raw);
+        let daemon = pid_from(&mut job);
+        job.wait_for_message(WAITING);
+        block_until("the work has started", || pid_in("work").is_some());
+        job.signal(Signal::SIGTERM);
+        assert_eq!(job.line(), "stopping");
+        drop(job.take_input());
+        block_until("the daemon ends", || !is_running(daemon));
+        kill(pid_in("work").unwrap(), Signal::SIGKILL).unwrap();
+        assert_eq!(job.end().code, 143);
+        let child = pid_in("child").unwrap();
+        assert!(is_running(child));
+        kill(child, Signal::SIGKILL).unwrap();
+    }
 }
 
 #[test]

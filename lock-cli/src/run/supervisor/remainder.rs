@@ -25,7 +25,7 @@ impl Supervisor {
             terminal.take_back_from(command.group);
         }
         self.had_terminal = false;
-        match command.become_remainder() {
+        match command.become_remainder(self.events.command_ignored_hang_up) {
             Ok(()) => self.progress.observer_ended = false,
             Err(error) => tracing::warn!("cannot observe the signals to the command's background processes: {error}"),
         }
