@@ -1,8 +1,10 @@
 //! What `lock-any` and `hasp` need to read an address and to connect as the locks do. It may change in any release.
 
 use std::fmt;
+use std::sync::Arc;
 
 use lock_core::backend::RequestLimit;
+use lock_core::tables::Presence;
 
 pub use crate::address::parameters::{has_keywords, keywords};
 pub use crate::address::unsupported::{parameter_names, remedy_if_unsupported};
@@ -18,10 +20,9 @@ pub async fn outdated(lease: &Lease) -> lock_core::Result<Vec<String>> {
     lease.outdated().await.map_err(|failure| explain(failure, crate::lease::NAME, "migrate"))
 }
 
-/// Whether any request of this client has found its tables.
-#[must_use]
-pub fn has_seen_tables(lease: &Lease) -> bool {
-    lease.table.presence.has_seen_tables()
+/// What this client knows of its tables. A client that replaces another one takes over its value.
+pub const fn presence_of(lease: &mut Lease) -> &mut Arc<Presence> {
+    &mut lease.table.presence
 }
 
 /// Makes `Backend::close` end the idle connections cleanly, because PgBouncer and servers with TLS log an error for a

@@ -21,7 +21,6 @@ use lock_core::backend::{
     Backend, Claim, Exclusion, Expiry, Fencing, Grant, Guarantees, Inspection, NodeFailure, OwnerCheck, Renew, Renewal,
     RequestLimit, Stop, Undone, WakeUp, async_trait,
 };
-use lock_core::tables::Presence;
 use lock_core::{LockKey, Mode, Moment, Release, Result};
 use sqlx::PgPool;
 
@@ -260,7 +259,7 @@ impl Lease {
             poll_interval,
             fence,
             upkeep,
-            presence: Presence::default(),
+            presence: Arc::default(),
             schema: options.schema,
             arrivals: Arrivals::default(),
             acquires: Batch::new(Step::Acquire),

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lock_core::backend::Backend;
+use lock_core::tables::Presence;
 use lock_core::{Advice, Effect, Error, ErrorKind, Remedy, Result};
-use lock_postgres::cli::{has_seen_tables, log_out_at_close, outdated, parameter_names, remedy_if_unsupported};
+use lock_postgres::cli::{log_out_at_close, outdated, parameter_names, presence_of, remedy_if_unsupported};
 use lock_postgres::{Lease, LeaseOptions};
 use sqlx::postgres::PgSslMode;
 
@@ -34,7 +35,8 @@ pub struct Postgres {
     url: Url,
     pub options: LeaseOptions,
     logs_out: bool,
-    connected: Option<Arc<Lease>>,
+    /// What the last connection knew of the tables.
+    presence: Option<Arc<Presence>>,
 }
 
 impl Postgres {
@@ -80,7 +82,7 @@ impl Postgres {
         if url.password_file.is_some() || url.secrets.is_some() {
             options = options.with_secrets(secrets::read(&url, &Files::default())?);
         }
-        Ok(Self { url, options, logs_out: limits.starts_quickly, connected: None })
+        Ok(Self { url, options, logs_out: limits.starts_quickly, presence: None })
     }
 
     /// The URL for lock-postgres. It may contain a password.
@@ -116,17 +118,19 @@ impl Postgres {
         Ok(due)
     }
 
-    /// A later call returns the same backend, which logs in again by itself, and remembers a loss of its tables.
+    /// The backend of a later call remembers a loss of the tables.
     pub(super) async fn connect(&mut self) -> Result<Arc<dyn Backend>> {
-        let lease = match self.connected.take() {
-            Some(lease) => lease,
-            None => Arc::new(self.open().await?),
-        };
-        if !has_seen_tables(&lease) {
-            tables::check(&*lease).await?;
+        let mut lease = self.open().await?;
+        let presence = presence_of(&mut lease);
+        if let Some(earlier) = &self.presence {
+            *presence = Arc::clone(earlier);
         }
-        self.connected = Some(Arc::clone(&lease));
-        Ok(lease)
+        let presence = Arc::clone(presence);
+        if !presence.has_seen_tables() {
+            tables::check(&lease).await?;
+        }
+        self.presence = Some(presence);
+        Ok(Arc::new(lease))
     }
 
     async fn open(&self) -> Result<Lease> {

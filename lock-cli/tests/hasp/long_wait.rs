@@ -102,6 +102,23 @@ fn a_waiter_that_polls_outlasts_an_outage_and_ends_at_a_record_or_a_signal() {
 }
 
 #[test]
+fn a_poll_that_fails_names_the_postgres_server() {
+    let server = start_postgres();
+    let proxy = Proxy::start_opaque(server.addr()).unwrap();
+    hang(&server.url());
+    // The first two in the queue stay connected.
+    let _front = [(); 2].map(|()| waiter(&server.url(), "--ttl 1h"));
+    block_until("both are in the queue", || status(&server.url(), "job")["waiters"] == 2);
+    let waiter = waiter(&server.url_at(proxy.addr()), "--at-most-once 1 --keep 2d");
+    wait_for_polls(&waiter, 1);
+    proxy.refuse_connections();
+    waiter.wait_for_message("a poll has failed");
+    let messages = waiter.messages();
+    let failure = messages.lines().find(|line| line.contains("a poll has failed")).unwrap();
+    assert!(failure.contains(&proxy.addr().to_string()), "{failure}");
+}
+
+#[test]
 fn a_waiter_keeps_its_place_in_a_fair_queue_and_the_locks_that_it_has() {
     let server = RedisServer::start().unwrap();
     let store = server.url();

@@ -79,7 +79,7 @@ pub(crate) struct Table {
     /// Each grant carries this, so that its guard can fence a transaction.
     pub(crate) fence: Arc<FenceFunction>,
     pub(crate) upkeep: Arc<Upkeep>,
-    pub(crate) presence: Presence,
+    pub(crate) presence: Arc<Presence>,
     /// The schema of the options.
     pub(super) schema: Option<String>,
     pub(super) arrivals: Arrivals,
