@@ -51,6 +51,8 @@ pub(crate) enum Cause {
     /// The reply to an acquire lacks its insert id.
     NoToken,
     ReadOnly,
+    /// The server no longer says that it has no source. Only a new login can tell more.
+    RoleChanged,
     /// A server or a table that could let two clients hold a lock.
     Unsafe {
         kind: ErrorKind,
@@ -69,6 +71,11 @@ impl Failure {
             None => self.lacks_table() || self.is_read_only(),
         };
         if is_refusal { self } else { Self { effect: Effect::Unknown, ..self } }
+    }
+
+    /// The failure of a check of the role. It is no refusal of the request, because the statement before it has run.
+    pub(crate) fn of_check(error: sqlx::Error) -> Self {
+        Some(Self::from(error)).filter(Self::is_broken).unwrap_or_else(|| Cause::RoleChanged.into())
     }
 
     pub(crate) const fn lacks_table(&self) -> bool {
@@ -90,7 +97,8 @@ impl Failure {
 
     /// Whether the connection has ended, or is in an unknown state.
     pub(crate) fn is_broken(&self) -> bool {
-        matches!(self.cause, Cause::Client(_)) && self.number().is_none_or(|number| CLOSED.contains(&number))
+        matches!(self.cause, Cause::Client(_) | Cause::RoleChanged)
+            && self.number().is_none_or(|number| CLOSED.contains(&number))
     }
 
     pub(crate) fn number(&self) -> Option<u16> {
@@ -145,6 +153,7 @@ impl Cause {
             Self::ReadOnly => {
                 (Unavailable, "is read-only".to_owned(), "connect to the primary, or wait for the failover".into())
             }
+            Self::RoleChanged => (Unavailable, "may have become a replica".to_owned(), "connect to the primary".into()),
             Self::Unsafe { kind, problem, advice } => (*kind, problem.clone(), (*advice).into()),
         }
     }

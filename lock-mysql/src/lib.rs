@@ -2,6 +2,7 @@
 
 #[doc(hidden)]
 pub mod cli;
+mod connection;
 mod error;
 mod mysql;
 mod options;

@@ -21,8 +21,9 @@ use sqlx::mysql::MySqlRow;
 use sqlx::{MySqlPool, Row};
 
 use crate::MySqlOptions;
+use crate::connection::Reply;
 use crate::error::{Cause, Failure, NAME};
-use crate::pool::{Pool, Reply, Request};
+use crate::pool::{Pool, Request};
 use crate::server::{Server, Source};
 use crate::table::{Hex, NOW, Table, WRITABLE};
 

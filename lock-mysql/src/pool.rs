@@ -9,17 +9,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{fmt, mem};
 
-use futures_util::TryStreamExt;
 use futures_util::future::join_all;
 use lock_core::backend::{RequestLimit, timeout};
 use lock_core::{Effect, Moment};
-use sqlx::mysql::MySqlRow;
-use sqlx::{Either, Executor, MySqlConnection};
-use tokio::sync::oneshot::{self, error::TryRecvError};
+use tokio::sync::oneshot;
 
 use crate::MySqlOptions;
+use crate::connection::{Answer, Connection, Reply};
 use crate::error::{Cause, Failure};
-use crate::server::{Server, Session, log_out};
+use crate::server::{Server, Session};
 
 /// How many working connections a client has at most. They are opened on demand.
 const CONNECTIONS: usize = 5;
@@ -62,18 +60,6 @@ impl Request {
     }
 }
 
-/// The server's answer to one statement.
-pub(crate) struct Reply {
-    pub(crate) sent_at: Moment,
-    pub(crate) rows: Vec<MySqlRow>,
-    /// How many rows an `UPDATE` or a `DELETE` has found.
-    pub(crate) count: u64,
-    /// The argument of the statement's last call of `LAST_INSERT_ID`.
-    pub(crate) insert_id: u64,
-    /// The failure of an earlier copy of this request, if that may have been applied.
-    pub(crate) earlier: Option<Failure>,
-}
-
 pub(crate) struct Pool {
     pub(crate) server: Server,
     pub(crate) limit: RequestLimit,
@@ -101,13 +87,6 @@ struct State {
 
 type Waiter = oneshot::Sender<Result<Connection, Failure>>;
 
-struct Connection {
-    raw: MySqlConnection,
-    place: Arc<()>,
-    /// Closed when the runtime has ended that opened the connection. A request could still be sent, but not answered.
-    runtime: oneshot::Receiver<()>,
-}
-
 impl Pool {
     pub(crate) fn new(server: Server, options: &MySqlOptions) -> Arc<Self> {
         let limit = RequestLimit::new(options.request_limit, options.has_default_request_limit());
@@ -127,9 +106,7 @@ impl Pool {
             return Err(refusal);
         }
         self.limit.note_login(Moment::now().saturating_duration_since(began_at));
-        let (mut sender, runtime) = oneshot::channel();
-        tokio::spawn(async move { sender.closed().await });
-        self.state().put(Connection { raw: session.connection, place, runtime });
+        self.state().put(Connection::new(session, place));
         Ok(())
     }
 
@@ -159,7 +136,7 @@ impl Pool {
             return;
         }
         let idle = mem::take(&mut self.state().idle);
-        join_all(idle.into_iter().map(|connection| log_out(connection.raw))).await;
+        join_all(idle.into_iter().map(Connection::log_out)).await;
     }
 
     /// Fails if there is no connection. Otherwise returns what has become of the statement.
@@ -178,7 +155,7 @@ impl Pool {
         let epoch = self.state().epoch;
         // The future owns the connection. If it is dropped, so is a connection with half a reply in it.
         let mut exchange = Box::pin(async move {
-            let answer = execute(&mut connection.raw, &sql).await;
+            let answer = connection.execute(&sql).await;
             match &answer {
                 Err(failure) if failure.is_broken() || failure.is_read_only() || failure.lacks_table() => {
                     pool.start_again(epoch);
@@ -231,7 +208,7 @@ impl Pool {
             let (sender, receiver) = oneshot::channel();
             let place = {
                 let mut state = self.state();
-                state.idle.retain_mut(|idle| idle.runtime.try_recv() == Err(TryRecvError::Empty));
+                state.idle.retain_mut(Connection::has_runtime);
                 if let Some(connection) = state.idle.pop() {
                     return Ok(connection);
                 }
@@ -344,24 +321,6 @@ impl State {
             self.idle.push(connection);
         }
     }
-}
-
-type Answer = Result<Reply, Failure>;
-
-async fn execute(connection: &mut MySqlConnection, sql: &str) -> Answer {
-    let mut reply = Reply { sent_at: Moment::now(), rows: Vec::new(), count: 0, insert_id: 0, earlier: None };
-    // Text without arguments takes one round trip, and leaves no prepared statement in the server.
-    let mut parts = connection.fetch_many(sql);
-    while let Some(part) = parts.try_next().await? {
-        match part {
-            Either::Left(end) => {
-                reply.count = end.rows_affected();
-                reply.insert_id = end.last_insert_id();
-            }
-            Either::Right(row) => reply.rows.push(row),
-        }
-    }
-    Ok(reply)
 }
 
 #[cfg(test)]

@@ -36,6 +36,8 @@ const VARIABLES: &str = "\
 pub struct Settings {
     variables: HashMap<String, String>,
     role: Role,
+    /// A statement that returns no row while the server has no source, if this user has one.
+    pub(crate) sources_query: Option<&'static str>,
     /// The table's `CREATE TABLE`, or why it cannot be read.
     table: Option<Result<String, Failure>>,
 }
@@ -76,7 +78,7 @@ impl Settings {
             Err(failure) if failure.is_broken() || settings.variables.is_empty() => return Err(failure),
             Err(failure) => Some(Err(failure)),
         };
-        settings.role = role(connection, &settings).await?;
+        (settings.role, settings.sources_query) = role(connection, &settings).await?;
         Ok(settings)
     }
 
@@ -211,10 +213,14 @@ fn lets_names_collide(line: &str) -> bool {
     has_prefix_or_expression || !columns.split(',').any(|column| column == "`name`")
 }
 
-/// Asks the server whether it has a source. That needs a permission, without which only MariaDB tells a little.
-async fn role(connection: &mut MySqlConnection, settings: &Settings) -> Result<Role, Failure> {
+/// Asks the server whether it has a source. That needs a permission, without which only MariaDB tells a little. Also
+/// returns the statement that asks again.
+async fn role(connection: &mut MySqlConnection, settings: &Settings) -> Result<(Role, Option<&'static str>), Failure> {
+    // With `GLOBAL`, the server would add up the counters of all sessions.
+    const RUNNING_SOURCES: &str = "SHOW STATUS WHERE Variable_name = 'Slaves_running' AND Value <> '0'";
+
     if is_outside_group(connection, settings).await? {
-        return Ok(Role::OutsideGroup);
+        return Ok((Role::OutsideGroup, None));
     }
     let running_sources = settings.get("Slaves_running");
     let (sql, prefix) = match running_sources {
@@ -227,14 +233,15 @@ async fn role(connection: &mut MySqlConnection, settings: &Settings) -> Result<R
         is(&format!("{prefix}_IO_Running"), "No") && is(&format!("{prefix}_SQL_Running"), "No")
     };
     match connection.fetch_all(sql).await.map_err(Failure::from) {
-        Ok(sources) if sources.is_empty() => Ok(Role::Primary),
-        Ok(sources) if sources.iter().all(is_stopped) => Ok(Role::StoppedReplica),
-        Ok(_) => Ok(Role::Replica),
+        Ok(sources) if sources.is_empty() => Ok((Role::Primary, Some(sql))),
+        Ok(sources) if sources.iter().all(is_stopped) => Ok((Role::StoppedReplica, None)),
+        Ok(_) => Ok((Role::Replica, None)),
         Err(failure) if failure.is_broken() => Err(failure),
         Err(_refused) => Ok(match running_sources {
-            Some("0") if !settings.has_had_source() => Role::Primary,
-            None | Some("0") => Role::Hidden,
-            Some(_) => Role::Replica,
+            Some("0") if settings.has_had_source() => (Role::Hidden, Some(RUNNING_SOURCES)),
+            Some("0") => (Role::Primary, Some(RUNNING_SOURCES)),
+            Some(_) => (Role::Replica, None),
+            None => (Role::Hidden, None),
         }),
     }
 }
@@ -281,7 +288,7 @@ mod tests {
     fn a_server_that_may_be_a_replica_is_refused_unless_its_role_is_hidden() {
         let settings = |role| {
             let variables = [("innodb_flush_log_at_trx_commit".into(), "1".into())].into();
-            Settings { variables, role, table: None }
+            Settings { variables, role, ..Settings::default() }
         };
         for (role, warnings) in [(Role::Primary, 0), (Role::Hidden, 1)] {
             assert_eq!((settings(role).refusal(), settings(role).warnings().len()), (None, warnings));

@@ -11,8 +11,9 @@ use lock_core::tables::Presence;
 use lock_core::{Error, Moment};
 use sqlx::{Executor, Row};
 
+use crate::connection::Reply;
 use crate::error::{Cause, Failure};
-use crate::pool::{Pool, Reply, Request};
+use crate::pool::{Pool, Request};
 use crate::server::Session;
 
 /// The server's clock, in microseconds since 1970. It stands still during a statement. `UNIX_TIMESTAMP(NOW(6))` would

@@ -197,6 +197,25 @@ async fn a_replica_gets_the_locks_and_serves_them_only_after_its_promotion() {
 }
 
 #[tokio::test]
+async fn a_running_client_leaves_a_primary_that_becomes_a_writable_replica() {
+    let former = start_with_id("1");
+    let next = start_with_id("2");
+    let mut clients = vec![connect(&former.url()).await];
+    // Only MariaDB tells an ordinary user.
+    if former.is_mariadb() {
+        clients.push(connect(&new_user(&former, "ALL")).await);
+    }
+    let grant = acquire(&clients[0], &claim("held")).await;
+    former.query(&follow(&next)).unwrap();
+    for client in &clients {
+        eventually("the client notices", async || client.inspect(&grant.claim.key).await.is_err()).await;
+        assert_error(&client.try_acquire(&claim("free")).await.unwrap_err(), Unavailable, "is a writable replica");
+    }
+    former.query("STOP REPLICA; RESET REPLICA ALL").unwrap();
+    renew(&clients[0], &grant).await.unwrap();
+}
+
+#[tokio::test]
 async fn a_stopped_replica_with_a_named_source_is_not_taken_for_a_primary() {
     let primary = start_with_id("1");
     let replica = start_with_id("2");
