@@ -13,7 +13,7 @@ use crate::signals::is_ignored_by;
 /// bash and zsh put the path of each program that they start into this variable.
 pub(super) const STARTED_AS: &str = "_";
 
-/// The processes that are no work. Each id is that of a process, or of a session whose members are all detached.
+/// The processes that are no work. Nor are the members of a session that one of them leads.
 #[derive(Debug, Default)]
 pub(super) struct Daemons(BTreeSet<Pid>);
 
@@ -25,12 +25,10 @@ impl Daemons {
         Self(descendants::children(getpid()).into_iter().filter(is_daemon).collect())
     }
 
-    /// Adds their descendants and sessions, so that a daemon's child is still known when its parent has ended.
+    /// Adds their descendants, so that a daemon's child is still known when its parent has ended.
     pub(super) fn with_offspring(mut self) -> Self {
         let offspring = self.0.iter().flat_map(|daemon| descendants::below(*daemon, descendants::children));
         self.0.extend(offspring.collect::<Vec<_>>());
-        let sessions = self.0.iter().map(|daemon| getsid(Some(*daemon))).filter(|session| *session != getsid(None));
-        self.0.extend(sessions.flatten().collect::<Vec<_>>());
         self
     }
 

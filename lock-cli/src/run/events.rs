@@ -90,6 +90,7 @@ impl Events {
             })?;
         }
         self.command = Some(command);
+        self.command_ignored_hang_up = is_ignored(Signal::SIGHUP);
         Ok(())
     }
 
@@ -123,7 +124,7 @@ impl Events {
                 status => status.ok().and_then(|status| status.pid()),
             };
             if child == Some(command) {
-                self.command_ignored_hang_up = is_ignored(Signal::SIGHUP) || is_ignored_by(command, Signal::SIGHUP);
+                self.command_ignored_hang_up |= is_ignored_by(command, Signal::SIGHUP);
             }
             match waitpid(child, Some(flags)) {
                 Ok(WaitStatus::Exited(pid, code)) => {

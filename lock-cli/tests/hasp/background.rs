@@ -132,14 +132,16 @@ fn background_work_is_stopped_like_the_command_and_a_daemon_is_not() {
 #[test]
 fn a_stop_reaches_the_detached_child_of_background_work() {
     let (_directory, store) = local_store();
-    let child = "trap '' TERM; echo $$; exec sleep 1000";
+    // It leaves a daemon in its own session.
+    let child = "(sleep 1000 >&- 2>&- & echo $!); trap '' TERM; echo $$; exec sleep 1000 >&- 2>&-";
     let script = format!(r#"sh -c 'setsid -w sh -c "$0"; true' "{}" &"#, child.replace('$', r"\$"));
     let mut job = start(&mut hasp(&store, "run --grace 100ms k"), &script);
-    let child = pid_from(&mut job);
+    let [daemon, child] = [(); 2].map(|()| pid_from(&mut job));
     job.wait_for_message(WAITING);
     job.signal(Signal::SIGTERM);
     assert_eq!(job.end().code, 143);
     assert!(!is_running(child));
+    kill(daemon, Signal::SIGKILL).unwrap();
 }
 
 #[test]

@@ -112,10 +112,8 @@ fn a_poll_that_fails_names_the_postgres_server() {
     let waiter = waiter(&server.url_at(proxy.addr()), "--at-most-once 1 --keep 2d");
     wait_for_polls(&waiter, 1);
     proxy.refuse_connections();
-    waiter.wait_for_message("a poll has failed");
-    let messages = waiter.messages();
-    let failure = messages.lines().find(|line| line.contains("a poll has failed")).unwrap();
-    assert!(failure.contains(&proxy.addr().to_string()), "{failure}");
+    let names_server = |line: &str| line.contains("a poll has failed") && line.contains(&proxy.addr().to_string());
+    block_until("a failed poll names the server", || waiter.messages().lines().any(names_server));
 }
 
 #[test]
