@@ -11,6 +11,7 @@ use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid, waitpid};
 use nix::unistd::Pid;
 use tokio::sync::{Notify, mpsc};
 
+use super::descendants;
 use crate::signals::{exit_code, is_ignored, is_ignored_by};
 
 #[derive(Clone, Copy, Debug)]
@@ -118,10 +119,12 @@ impl Events {
     fn of_children(&mut self) -> Option<Event> {
         let flags = WaitPidFlag::WUNTRACED | WaitPidFlag::WNOHANG | WaitPidFlag::__WNOTHREAD;
         while let Some(command) = self.command {
-            // The child stays for now, because its signal masks vanish with it. `waitpid` reports an error again.
-            let child = match waitid(Id::All, flags | WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT) {
+            // The child stays for now, because its signal masks vanish with it.
+            let (child, unnamed_signal) = match waitid(Id::All, flags | WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT) {
                 Ok(WaitStatus::StillAlive) => break,
-                status => status.ok().and_then(|status| status.pid()),
+                Ok(status) => (status.pid(), None),
+                // nix knows no real-time signal, and reports an error instead of the child that one has ended.
+                Err(_) => descendants::fatal_signal(command).map(|signal| (command, signal)).unzip(),
             };
             if child == Some(command) {
                 self.command_ignored_hang_up |= is_ignored_by(command, Signal::SIGHUP);
@@ -133,6 +136,9 @@ impl Events {
                 Ok(WaitStatus::Signaled(pid, signal, _)) => return Some(Event::Ended(pid, Exit::Signal(signal))),
                 Ok(WaitStatus::Stopped(pid, signal)) => return Some(Event::Stopped(pid, signal)),
                 Ok(WaitStatus::StillAlive) => break,
+                Err(Errno::EINVAL) if let Some(signal) = unnamed_signal => {
+                    return Some(Event::Ended(command, Exit::Code(128 + signal)));
+                }
                 Err(Errno::ECHILD) => {
                     self.command = None;
                     return Some(Event::AllEnded);

@@ -42,9 +42,14 @@ fn signal(pid: u32, signal: Signal) {
 fn the_exit_code_says_what_happened() {
     let server = RedisServer::start().unwrap();
     let url = server.url();
-    for (command, code) in
-        [("true", 0), ("exit 3", 3), ("exit 255", 255), ("kill -TERM $$", 143), ("kill -KILL $$", 137)]
-    {
+    for (command, code) in [
+        ("true", 0),
+        ("exit 3", 3),
+        ("exit 255", 255),
+        ("kill -TERM $$", 143),
+        ("kill -KILL $$", 137),
+        ("kill -40 $$", 168),
+    ] {
         let ended = outcome(&mut script(&url, command));
         assert_eq!((ended.code, &*ended.messages), (code, ""), "{command}");
     }
