@@ -54,8 +54,8 @@ const PROGRAM: &str = "/proc/self/exe";
 /// Run a command under a lock, and stop it when the lock is lost.
 ///
 /// hasp waits for the lock, runs the command, and releases the lock when the command and its background processes have
-/// ended. It does not wait for one that was started with setsid, and usually not for one under nohup. Meanwhile the
-/// lock is renewed. If that fails for too long, the command gets SIGTERM, and is killed before another client can
+/// ended. It does not wait for a process that was started with setsid, and usually not for one under nohup. Meanwhile
+/// the lock is renewed. If that fails for too long, the command gets SIGTERM, and is killed before another client can
 /// acquire the lock.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = help::MORE, after_long_help = help::EXAMPLES, mut_args = help::shorten)]

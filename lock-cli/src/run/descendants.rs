@@ -3,9 +3,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::fs;
-use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
-use std::process::ExitStatus;
 
 use nix::unistd::{Pid, getpid, gettid};
 
@@ -14,7 +12,6 @@ const STATE: usize = 0;
 const PARENT: usize = 1;
 const FLAGS: usize = 6;
 const THREADS: usize = 17;
-const WAIT_STATUS: usize = 49;
 
 /// The descendants of this thread. Other threads start only login plug-ins. Scanning all processes of a busy machine
 /// can take longer than the rest of the lease, so it is only the fallback for a kernel without `CONFIG_PROC_CHILDREN`.
@@ -110,12 +107,6 @@ pub(super) fn is_sleeping_fork(process: Pid) -> bool {
     let stat = stat_of(process).unwrap_or_default();
     let flags: u32 = field(&stat, FLAGS).and_then(|flags| flags.parse().ok()).unwrap_or_default();
     field(&stat, STATE) == Some(SLEEPING) && flags & FORKED_WITHOUT_EXEC != 0
-}
-
-/// The number of the signal that has ended a child which has not been waited for yet.
-pub(super) fn fatal_signal(child: Pid) -> Option<u8> {
-    let stat = stat_of(child).filter(|stat| parent(stat).is_none())?;
-    ExitStatus::from_raw(field(&stat, WAIT_STATUS)?.parse().ok()?).signal()?.try_into().ok()
 }
 
 /// The ids of the processes below this one, for messages.

@@ -5,13 +5,13 @@ use std::io::{self, Read};
 use std::sync::Arc;
 use std::thread;
 
-use nix::errno::Errno;
 use nix::sys::signal::{SigSet, Signal};
-use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid, waitpid};
+use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
 use nix::unistd::Pid;
+use rustix::io::Errno;
+use rustix::process::{self, WaitOptions};
 use tokio::sync::{Notify, mpsc};
 
-use super::descendants;
 use crate::signals::{exit_code, is_ignored, is_ignored_by};
 
 #[derive(Clone, Copy, Debug)]
@@ -33,6 +33,8 @@ pub(super) enum Event {
 pub(super) enum Exit {
     Code(u8),
     Signal(Signal),
+    /// Such a signal has a number, but no name.
+    RealTimeSignal(u8),
 }
 
 impl Exit {
@@ -41,6 +43,7 @@ impl Exit {
         match self {
             Self::Code(code) => code,
             Self::Signal(signal) => exit_code(signal),
+            Self::RealTimeSignal(number) => 128 + number,
         }
     }
 }
@@ -117,35 +120,39 @@ impl Events {
     }
 
     fn of_children(&mut self) -> Option<Event> {
+        let command = self.command?;
         let flags = WaitPidFlag::WUNTRACED | WaitPidFlag::WNOHANG | WaitPidFlag::__WNOTHREAD;
-        while let Some(command) = self.command {
-            // The child stays for now, because its signal masks vanish with it.
-            let (child, unnamed_signal) = match waitid(Id::All, flags | WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT) {
-                Ok(WaitStatus::StillAlive) => break,
-                Ok(status) => (status.pid(), None),
-                // nix knows no real-time signal, and reports an error instead of the child that one has ended.
-                Err(_) => descendants::fatal_signal(command).map(|signal| (command, signal)).unzip(),
-            };
-            if child == Some(command) {
-                self.command_ignored_hang_up |= is_ignored_by(command, Signal::SIGHUP);
-            }
-            match waitpid(child, Some(flags)) {
-                Ok(WaitStatus::Exited(pid, code)) => {
-                    return Some(Event::Ended(pid, Exit::Code(u8::try_from(code).unwrap_or(u8::MAX))));
-                }
-                Ok(WaitStatus::Signaled(pid, signal, _)) => return Some(Event::Ended(pid, Exit::Signal(signal))),
-                Ok(WaitStatus::Stopped(pid, signal)) => return Some(Event::Stopped(pid, signal)),
-                Ok(WaitStatus::StillAlive) => break,
-                Err(Errno::EINVAL) if let Some(signal) = unnamed_signal => {
-                    return Some(Event::Ended(command, Exit::Code(128 + signal)));
-                }
-                Err(Errno::ECHILD) => {
-                    self.command = None;
-                    return Some(Event::AllEnded);
-                }
-                _ => {}
-            }
+        // The child stays for now, because its signal masks vanish with it.
+        let child = match waitid(Id::All, flags | WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT) {
+            Ok(WaitStatus::StillAlive) => return None,
+            status => status.ok().and_then(|status| status.pid()),
+        };
+        if child == Some(command) {
+            self.command_ignored_hang_up |= is_ignored_by(command, Signal::SIGHUP);
         }
-        None
+        // nix would return an error instead of a child that a real-time signal has ended.
+        let options = WaitOptions::from_bits_retain(flags.bits().cast_unsigned());
+        let waited = match child {
+            Some(child) => process::waitpid(process::Pid::from_raw(child.as_raw()), options),
+            None => process::wait(options),
+        };
+        if waited.as_ref().is_err_and(|error| *error == Errno::CHILD) {
+            self.command = None;
+            return Some(Event::AllEnded);
+        }
+        let (child, status) = waited.ok()??;
+        Some(event_of(Pid::from_raw(child.as_raw_nonzero().get()), status))
     }
+}
+
+fn event_of(child: Pid, status: process::WaitStatus) -> Event {
+    if let Some(number) = status.stopping_signal() {
+        return Event::Stopped(child, Signal::try_from(number).unwrap_or(Signal::SIGSTOP));
+    }
+    let byte = |number: i32| u8::try_from(number).unwrap_or(u8::MAX);
+    let exit = match status.terminating_signal() {
+        Some(number) => Signal::try_from(number).map_or_else(|_| Exit::RealTimeSignal(byte(number)), Exit::Signal),
+        None => Exit::Code(status.exit_status().map_or(u8::MAX, byte)),
+    };
+    Event::Ended(child, exit)
 }

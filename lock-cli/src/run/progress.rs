@@ -62,11 +62,13 @@ impl Progress {
         self.exit.is_some() && self.observer_ended
     }
 
-    /// The signal that has ended or interrupted the command. `None` if the command has ended by itself.
+    /// The signal that has ended or interrupted the command. `None` if the command has ended by itself. A real-time
+    /// signal counts as SIGTERM.
     pub(super) const fn stopped_by(&self) -> Option<Signal> {
         match self.exit {
             _ if self.launcher_died => Some(Signal::SIGKILL),
             Some(Exit::Signal(signal)) => Some(signal),
+            Some(Exit::RealTimeSignal(_)) => Some(Signal::SIGTERM),
             _ => self.interruption,
         }
     }

@@ -437,7 +437,7 @@ impl Supervisor {
     fn note_end(&self, command: &StartedCommand, exit: Exit) {
         let Some(terminal) = &self.terminal else { return };
         let had_terminal = terminal.take_back_from(command.group);
-        if had_terminal && matches!(exit, Exit::Signal(_)) {
+        if had_terminal && !matches!(exit, Exit::Code(_)) {
             terminal.restore_modes();
         }
         if had_terminal && exit == Exit::Signal(Signal::SIGINT) {
