@@ -32,7 +32,8 @@ use lock_core::backend::{Backend, Claim, Grant, Stop};
 use lock_core::{ErrorKind, Lease, LockKey, Moment, Owner, Result};
 use tokio::task::JoinHandle;
 
-/// How long a condition may take to become true: 60 s, because the machine may be busy with other tests.
+/// How long a condition may take to become true, and a private server to answer: 60 s, because the machine may be busy
+/// with other tests.
 pub const TEST_LIMIT: Duration = Duration::from_secs(60);
 
 /// The shortest pause between two checks of a condition.

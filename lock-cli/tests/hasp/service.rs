@@ -14,7 +14,7 @@ use crate::program::{Running, run};
 use crate::servers::{ZOOKEEPER, local_store, quick_etcd, with_tables};
 
 fn patient(url: &str) -> Connector {
-    Connector::new(url).with_connect_limit(Duration::from_secs(45)).with_request_limit(Duration::from_secs(10))
+    Connector::new(url).with_connect_limit(TEST_LIMIT).with_request_limit(TEST_LIMIT)
 }
 
 /// The same program for every store. It blocks its thread while `hasp` runs, so it needs a multi-threaded runtime.

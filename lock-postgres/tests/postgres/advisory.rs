@@ -112,7 +112,7 @@ async fn the_end_of_a_former_session_costs_no_later_lock() {
     server.query("CREATE TABLE seen AS SELECT pid FROM pg_locks WHERE locktype = 'advisory'").unwrap();
     advisory.release(&first).await.unwrap();
     let second = acquire(&advisory, &claim("b", LONG)).await;
-    server.query("SELECT pg_terminate_backend(pid, 9000) FROM seen").unwrap();
+    server.query("SELECT pg_terminate_backend(pid, 50000) FROM seen").unwrap();
     assert_eq!(advisory.release(&second).await.unwrap(), Release::Released);
 }
 
@@ -153,7 +153,7 @@ async fn a_renewal_keeps_a_silent_session_and_reports_one_that_has_ended() {
     assert_eq!(renew(&advisory, &held).await, Err(ErrorKind::Unavailable));
     late.release();
     eventually("it is renewed", async || renew(&advisory, &held).await.is_ok()).await;
-    server.query("SELECT pg_terminate_backend(pid, 9000) FROM pg_locks WHERE locktype = 'advisory'").unwrap();
+    server.query("SELECT pg_terminate_backend(pid, 50000) FROM pg_locks WHERE locktype = 'advisory'").unwrap();
     assert_eq!(renew(&advisory, &held).await, Err(ErrorKind::Lost));
     assert_eq!(advisory.release(&held).await.unwrap(), Release::NotHeld);
 }
@@ -176,6 +176,6 @@ fn a_renewal_does_not_need_the_runtime_that_has_acquired_the_lock() {
     let held = first.block_on(acquire(&advisory, &claim("a", LONG)));
     // The first runtime is alive, but nothing drives it.
     assert_eq!(second.block_on(renew(&advisory, &held)), Ok(()));
-    server.query("SELECT pg_terminate_backend(pid, 9000) FROM pg_locks WHERE locktype = 'advisory'").unwrap();
+    server.query("SELECT pg_terminate_backend(pid, 50000) FROM pg_locks WHERE locktype = 'advisory'").unwrap();
     assert_eq!(second.block_on(renew(&advisory, &held)), Err(ErrorKind::Lost));
 }

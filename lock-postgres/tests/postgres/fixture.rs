@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use lock_core::{LockGuard, Locks, Result};
 use lock_postgres::{Lease, LeaseOptions};
-use lock_testkit::support::soon;
+use lock_testkit::support::{TEST_LIMIT, soon};
 use lock_testkit::{PgBouncer, PgBouncerBuilder, PostgresServer};
 use sqlx::postgres::PgConnectOptions;
 use sqlx::{ConnectOptions as _, PgConnection};
@@ -20,7 +20,7 @@ pub(crate) const BRIEF: Duration = Duration::from_secs(4);
 
 /// Removes what a test has left on a server.
 const RESET: &str = "
-    SELECT pg_terminate_backend(pid, 9000) FROM pg_stat_activity
+    SELECT pg_terminate_backend(pid, 50000) FROM pg_stat_activity
     WHERE backend_type = 'client backend' AND pid <> pg_backend_pid();
     ALTER ROLE hasp RESET ALL;
     ALTER DATABASE hasp RESET ALL;
@@ -130,7 +130,7 @@ pub(crate) async fn connect(url: &str) -> PgConnection {
 
 /// The default options, with a request timeout that no slow machine reaches.
 pub(crate) fn patient() -> LeaseOptions {
-    LeaseOptions::new().with_request_limit(Duration::from_secs(10))
+    LeaseOptions::new().with_request_limit(TEST_LIMIT)
 }
 
 pub(crate) async fn lease_at(url: &str) -> Result<Lease> {

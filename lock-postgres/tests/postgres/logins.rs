@@ -25,7 +25,10 @@ async fn one_connection_serves_renewals_and_many_requests_while_logins_are_refus
     let (_, mut renewed) = tokio::join!(others, lease.renew(&batch));
     renewed.remove(0).unwrap();
 
-    fixture.server.query("SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE usename = 'app'").unwrap();
+    fixture
+        .server
+        .query("SELECT pg_terminate_backend(pid, 50000) FROM pg_stat_activity WHERE usename = 'app'")
+        .unwrap();
     for refused in join_all((0..3).map(|_| lease.inspect(&held.claim.key))).await {
         assert_eq!(refused.unwrap_err().kind(), ErrorKind::Rejected);
     }
@@ -38,7 +41,10 @@ async fn a_waiting_claim_whose_login_is_refused_has_no_effect() {
     fixture.add_user("app");
     let lease = lease_at(&fixture.server.url_as("app")).await.unwrap();
     fixture.server.query("ALTER ROLE app NOLOGIN").unwrap();
-    fixture.server.query("SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE usename = 'app'").unwrap();
+    fixture
+        .server
+        .query("SELECT pg_terminate_backend(pid, 50000) FROM pg_stat_activity WHERE usename = 'app'")
+        .unwrap();
     let claim = claim("a", LONG);
     lease.inspect(&claim.key).await.unwrap_err();
     let error = lease.acquire(&claim, &Stop::new()).await.unwrap_err();

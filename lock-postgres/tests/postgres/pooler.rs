@@ -144,7 +144,7 @@ async fn requests_have_the_settings_of_a_direct_connection() {
         locks.backend().force_release(guard.key()).await.unwrap();
     }
     let seen = fixture.value("SELECT string_agg(DISTINCT settings, ' | ') FROM seen");
-    assert_eq!(seen.unwrap(), "read committed, 10s, 500ms, on, off");
+    assert_eq!(seen.unwrap(), "read committed, 1min, 500ms, on, off");
 }
 
 #[tokio::test]

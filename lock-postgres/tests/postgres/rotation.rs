@@ -30,7 +30,7 @@ async fn a_password_that_arrives_late_is_an_outage_but_a_wrong_one_at_the_start_
     let file = directory.path().join("passwords");
     let rotate = |password| {
         fixture.server.query(&format!("ALTER ROLE app PASSWORD '{password}'")).unwrap();
-        fixture.value("SELECT pg_terminate_backend(pid, 9000) FROM pg_stat_activity WHERE usename = 'app'");
+        fixture.value("SELECT pg_terminate_backend(pid, 50000) FROM pg_stat_activity WHERE usename = 'app'");
     };
     let learn = |password| {
         secrets.replace(Login::new().with_password(password));

@@ -17,10 +17,8 @@ use serde_json::{Value, json};
 pub use self::snapshot::EtcdSnapshot;
 use crate::port::Port;
 use crate::server::{act, program};
+use crate::support::TEST_LIMIT;
 use crate::{Process, TempFolder};
-
-/// How long a cluster may take until every member is healthy.
-const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A private etcd cluster on 127.0.0.1, with reserved ports and a temporary directory. Dropping it kills the members
 /// and removes the directory. The same happens when this process is killed.
@@ -95,9 +93,9 @@ impl EtcdCluster {
     ///
     /// # Errors
     ///
-    /// If no majority of the members agrees on a leader within 30 s.
+    /// If no majority of the members agrees on a leader within 60 s.
     pub fn leader(&self) -> io::Result<usize> {
-        let deadline = Moment::now().saturating_add(Duration::from_secs(30));
+        let deadline = Moment::now().saturating_add(TEST_LIMIT);
         loop {
             let statuses: Vec<_> = self.members.iter().map(|member| member.status().ok()).collect();
             for (index, status) in statuses.iter().enumerate() {
@@ -110,7 +108,7 @@ impl EtcdCluster {
             if deadline.remaining().is_zero() {
                 return Err(io::Error::new(
                     io::ErrorKind::TimedOut,
-                    "the members of the etcd cluster did not agree on a leader within 30 s",
+                    format!("the members of the etcd cluster did not agree on a leader within {TEST_LIMIT:?}"),
                 ));
             }
             thread::sleep(Duration::from_millis(20));
@@ -121,10 +119,11 @@ impl EtcdCluster {
     ///
     /// # Errors
     ///
-    /// The error of the last member, as for [`EtcdMember::call`].
+    /// If all members are stopped; otherwise the error of the last one that is not, as for [`EtcdMember::call`].
     pub fn call(&self, path: &str, request: &Value) -> io::Result<Value> {
-        let mut answer = Err(io::Error::other("the cluster has no members"));
-        for member in &self.members {
+        let mut answer = Err(io::Error::other("all members of the cluster are stopped"));
+        // A stopped member would take a minute to time out.
+        for member in self.members.iter().filter(|member| !member.is_stopped()) {
             answer = member.call(path, request);
             if answer.is_ok() {
                 break;
@@ -393,7 +392,7 @@ impl EtcdMember {
     ///
     /// If the member ends, or is not healthy within 60 s, with the end of its log.
     pub fn wait_until_healthy(&self) -> io::Result<()> {
-        let deadline = Moment::now().saturating_add(START_TIMEOUT);
+        let deadline = Moment::now().saturating_add(TEST_LIMIT);
         loop {
             let health = gateway::get(self.addr(), "/health");
             if health.as_ref().is_ok_and(|health| health["health"] == "true") {
@@ -419,7 +418,7 @@ impl EtcdMember {
     ///
     /// # Errors
     ///
-    /// If the member refuses the request, with its message; if it does not answer within 10 s.
+    /// If the member refuses the request, with its message; if it does not answer within 60 s.
     pub fn call(&self, path: &str, request: &Value) -> io::Result<Value> {
         gateway::post(self.addr(), path, request)
     }
@@ -429,7 +428,7 @@ impl EtcdMember {
     ///
     /// # Errors
     ///
-    /// If there is no metric with this name; if the member does not answer within 10 s.
+    /// If there is no metric with this name; if the member does not answer within 60 s.
     pub fn metric(&self, name: &str) -> io::Result<f64> {
         let metrics = gateway::text(self.addr(), "/metrics")?;
         let value = |line: &str| {
@@ -447,12 +446,16 @@ impl EtcdMember {
     ///
     /// # Errors
     ///
-    /// If the member does not answer within 10 s.
+    /// If the member does not answer within 60 s.
     pub fn version(&self) -> io::Result<[u32; 3]> {
         let answer = gateway::get(self.addr(), "/version")?;
         let parts = answer["etcdserver"].as_str().unwrap_or_default().split(['.', '-']).take(3);
         let parts: Vec<u32> = parts.filter_map(|part| part.parse().ok()).collect();
         parts.try_into().map_err(|_| io::Error::new(io::ErrorKind::InvalidData, format!("not a version: {answer}")))
+    }
+
+    fn is_stopped(&self) -> bool {
+        self.process().as_ref().is_some_and(|process| process.is_stopped().unwrap_or(false))
     }
 
     fn status(&self) -> io::Result<Status> {

@@ -7,7 +7,6 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 use std::{env, fmt, fs, io};
 
 use self::session::Rows;
@@ -15,6 +14,7 @@ use super::postgres::{Tls, finish};
 use super::start::start;
 use super::{act, program};
 use crate::port::Port;
+use crate::support::TEST_LIMIT;
 use crate::{Process, TempFolder, system};
 
 /// A private `MariaDB` or `MySQL` server on 127.0.0.1, with a reserved port and a temporary directory. Dropping it
@@ -97,7 +97,7 @@ impl MySqlServer {
     ///
     /// # Errors
     ///
-    /// The server's error, such as `ERROR 1146: Table 'hasp.a' doesn't exist`; no reply within 10 s, for example
+    /// The server's error, such as `ERROR 1146: Table 'hasp.a' doesn't exist`; no reply within 60 s, for example
     /// because the server is paused; SQL or a row of 16 MiB or more.
     pub fn query(&self, sql: &str) -> io::Result<Rows> {
         session::query(self.socket(), sql)
@@ -241,8 +241,6 @@ struct Launch {
 impl Launch {
     /// Starts the program, and waits until it answers. If the port is in use, the error is `AddrInUse`.
     fn run(&self, port: &Port) -> io::Result<Process> {
-        const START_TIMEOUT: Duration = Duration::from_secs(60);
-
         // A killed MySQL leaves this file, and refuses to start if another process has the pid in it by now.
         if let Err(error) = fs::remove_file(self.socket.with_extension("lock"))
             && error.kind() != io::ErrorKind::NotFound
@@ -254,9 +252,7 @@ impl Launch {
             .arg(path_option("--socket=", &self.socket))
             .arg(format!("--port={}", port.number()))
             .args(&self.options);
-        start(command, &self.directory.path().join("mysqld.log"), START_TIMEOUT, || {
-            session::query(&self.socket, "DO 1")
-        })
+        start(command, &self.directory.path().join("mysqld.log"), TEST_LIMIT, || session::query(&self.socket, "DO 1"))
     }
 }
 

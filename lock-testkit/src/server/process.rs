@@ -11,10 +11,8 @@ use std::time::Duration;
 
 use lock_core::Moment;
 
+use crate::support::TEST_LIMIT;
 use crate::system::{self, Signal};
-
-/// How long a signal may take to have an effect; it usually takes milliseconds.
-pub(crate) const SIGNAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A child process that ends with its owner: when this value is dropped, and also when the whole process is killed.
 ///
@@ -124,15 +122,15 @@ impl Process {
     ///
     /// # Errors
     ///
-    /// If the process has ended, or does not stop within 10 s.
+    /// If the process has ended, or does not stop within 60 s.
     pub fn stop(&self) -> io::Result<()> {
         self.signal(Signal::SIGSTOP)?;
-        let deadline = Moment::now().saturating_add(SIGNAL_TIMEOUT);
+        let deadline = Moment::now().saturating_add(TEST_LIMIT);
         while !self.is_stopped()? {
             if deadline.remaining().is_zero() {
                 return Err(io::Error::new(
                     io::ErrorKind::TimedOut,
-                    format!("process {} did not stop within 10 s", self.pid),
+                    format!("process {} did not stop within {TEST_LIMIT:?}", self.pid),
                 ));
             }
             thread::sleep(Duration::from_millis(1));
@@ -152,10 +150,10 @@ impl Process {
     /// Sends a signal that asks the process to end, and returns when it has ended.
     pub(crate) fn end(&self, signal: Signal) -> io::Result<()> {
         self.signal(signal)?;
-        let deadline = Moment::now().saturating_add(SIGNAL_TIMEOUT);
+        let deadline = Moment::now().saturating_add(TEST_LIMIT);
         while self.is_running()? {
             if deadline.remaining().is_zero() {
-                let message = format!("process {} did not end within 10 s after {signal:?}", self.pid);
+                let message = format!("process {} did not end within {TEST_LIMIT:?} after {signal:?}", self.pid);
                 return Err(io::Error::new(io::ErrorKind::TimedOut, message));
             }
             thread::sleep(Duration::from_millis(1));

@@ -13,9 +13,7 @@ use self::member::{ANSWER_TIMEOUT, EARLY_ANSWER_TIMEOUT, Member, Ports, Program}
 use crate::TempFolder;
 use crate::fault::Proxy;
 use crate::server::act;
-
-/// How long an ensemble may take until every member serves clients.
-const START_TIMEOUT: Duration = Duration::from_secs(60);
+use crate::support::TEST_LIMIT;
 
 /// How long a link waits for a member to open its peer port. A follower of a dead member loses this much time.
 const PEER_PORT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -116,9 +114,9 @@ impl ZooKeeperEnsemble {
     ///
     /// # Errors
     ///
-    /// If the member does not answer within 5 s.
+    /// If the member does not answer within 60 s.
     pub fn command(&self, member: usize, command: &str) -> io::Result<String> {
-        self.ports[member].ask(command, ANSWER_TIMEOUT)
+        self.ports[member].ask(command, TEST_LIMIT)
     }
 
     /// The current leader; `None` during an election, or without a majority.
@@ -225,7 +223,7 @@ impl ZooKeeperEnsemble {
 
     /// Waits until a member serves clients, alone or as part of a majority.
     fn await_service(&self, member: usize) -> io::Result<()> {
-        let deadline = Moment::now().saturating_add(START_TIMEOUT);
+        let deadline = Moment::now().saturating_add(TEST_LIMIT);
         let mut answer_timeout = EARLY_ANSWER_TIMEOUT;
         loop {
             let mode = self.ports[member].mode(answer_timeout);

@@ -58,6 +58,15 @@ fn two_of_three_members_elect_a_new_leader_and_stay_available() {
 }
 
 #[test]
+fn a_call_to_the_cluster_skips_a_stopped_member() {
+    let cluster = EtcdCluster::builder().members(3).start().unwrap();
+    cluster.member(0).stop().unwrap();
+    block_until("the others accept a write", || put(&cluster).is_ok());
+    cluster.members()[1..].iter().for_each(|member| member.stop().unwrap());
+    assert_eq!(put(&cluster).unwrap_err().to_string(), "all members of the cluster are stopped");
+}
+
+#[test]
 fn a_stopped_member_does_not_answer_until_it_continues() {
     let cluster = EtcdCluster::builder().members(3).start().unwrap();
     let leader = cluster.leader().unwrap();

@@ -131,6 +131,12 @@ fn an_invalid_configuration_is_an_error_with_the_servers_log() {
     assert!(error.to_string().contains("invalid value for parameter \"max_connections\""), "{error}");
 }
 
+/// A busy machine can stall a server for this long.
+#[test]
+fn a_query_waits_for_a_reply_that_takes_more_than_ten_seconds() {
+    assert_eq!(value(&SERVER, "SELECT 7 FROM pg_sleep(11)"), "7");
+}
+
 #[test]
 fn a_server_that_was_shut_down_ends_connections_with_an_error_and_can_restart() {
     let server = PostgresServer::start().unwrap();

@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-/// How long a request may wait for its answer.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
+use crate::support::TEST_LIMIT;
 
 pub(super) fn get(addr: SocketAddr, path: &str) -> io::Result<Value> {
     json(&text(addr, path)?)
@@ -15,11 +14,11 @@ pub(super) fn get(addr: SocketAddr, path: &str) -> io::Result<Value> {
 
 /// The body of an answer, as text.
 pub(super) fn text(addr: SocketAddr, path: &str) -> io::Result<String> {
-    exchange(REPLY_TIMEOUT, addr, &format!("GET {path} HTTP/1.0\r\nHost: etcd\r\n\r\n"))
+    exchange(TEST_LIMIT, addr, &format!("GET {path} HTTP/1.0\r\nHost: etcd\r\n\r\n"))
 }
 
 pub(super) fn post(addr: SocketAddr, path: &str, request: &Value) -> io::Result<Value> {
-    post_within(REPLY_TIMEOUT, addr, path, request)
+    post_within(TEST_LIMIT, addr, path, request)
 }
 
 pub(super) fn post_within(reply_timeout: Duration, addr: SocketAddr, path: &str, request: &Value) -> io::Result<Value> {

@@ -5,16 +5,12 @@
 use std::io::{self, Read, Write};
 use std::path::Path;
 use std::thread;
-use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use lock_core::Moment;
 
-use crate::support::next_pause;
+use crate::support::{TEST_LIMIT, next_pause};
 use crate::system::{self, UnixStream};
-
-/// How long the server may take to send the next bytes of a reply.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A packet of this length continues in the next one. Neither this client nor the proxy supports that.
 pub(crate) const LONGEST: u32 = 0xff_ffff;
@@ -33,7 +29,7 @@ pub(super) fn query(socket: &Path, sql: &str) -> io::Result<Rows> {
             // A full server has one more connection for root, which the previous query may still have.
             Err(error)
                 if error.to_string().starts_with("ERROR 1040")
-                    && !started.saturating_add(REPLY_TIMEOUT).remaining().is_zero() =>
+                    && !started.saturating_add(TEST_LIMIT).remaining().is_zero() =>
             {
                 thread::sleep(next_pause(started));
             }
@@ -59,8 +55,8 @@ impl Session {
         const AUTH_SWITCH: u8 = 0xfe;
 
         let mut session = Self(system::connect(socket)?);
-        session.0.set_read_timeout(Some(REPLY_TIMEOUT))?;
-        session.0.set_write_timeout(Some(REPLY_TIMEOUT))?;
+        session.0.set_read_timeout(Some(TEST_LIMIT))?;
+        session.0.set_write_timeout(Some(TEST_LIMIT))?;
         session.receive()?;
         let names = b"root\0\0hasp\0mysql_native_password\0";
         session.send(

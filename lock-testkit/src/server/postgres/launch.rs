@@ -1,15 +1,12 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 use std::{fs, io};
 
 use super::cluster::data_path;
 use super::program::command;
 use crate::Process;
 use crate::server::start::start;
-
-/// How long a server may take until it accepts connections, also if it has to recover from a crash.
-const START_TIMEOUT: Duration = Duration::from_secs(60);
+use crate::support::TEST_LIMIT;
 
 /// The program to run.
 pub(super) struct Program {
@@ -30,7 +27,7 @@ pub(super) fn run(program: &Program, directory: &Path) -> io::Result<Process> {
     }
     let mut command = command(&program.path);
     command.arg("-D").arg(data_path(directory)).envs(program.environment.iter().cloned()).current_dir(directory);
-    start(command, &log_path(directory), START_TIMEOUT, || {
+    start(command, &log_path(directory), TEST_LIMIT, || {
         // The server writes its state into the eighth line. `pg_ctl` waits in the same way.
         let state = fs::read_to_string(&state)?;
         let is_ready = state.lines().nth(7).is_some_and(|state| state.trim() == "ready");

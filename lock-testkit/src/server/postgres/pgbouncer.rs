@@ -2,7 +2,6 @@ use std::fmt::{self, Write as _};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 use std::{env, fs, io};
 
 use super::program::{command, give};
@@ -11,10 +10,8 @@ use super::session::{self, NAME, Rows};
 use crate::port::Port;
 use crate::server::start::start;
 use crate::server::{act, program};
+use crate::support::TEST_LIMIT;
 use crate::{Process, TempFolder};
-
-/// How long it may take until it answers; it usually takes some milliseconds.
-const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The settings with which the pooler accepts more than a new installation.
 const CONCESSIONS: &str = "max_client_conn = 1000\nignore_startup_parameters = extra_float_digits\n";
@@ -97,7 +94,7 @@ impl PgBouncer {
     ///
     /// # Errors
     ///
-    /// The pooler's error; no reply within 10 s.
+    /// The pooler's error; no reply within 60 s.
     pub fn command(&self, command: &str) -> io::Result<Rows> {
         console(self.directory.path(), self.port(), command)
     }
@@ -250,7 +247,7 @@ fn find_program() -> io::Result<PathBuf> {
 fn run(program: &Path, directory: &Path, port: u16) -> io::Result<Process> {
     let mut command = command(program);
     command.arg(config_path(directory)).current_dir(directory);
-    start(command, &directory.join("pgbouncer.log"), START_TIMEOUT, || console(directory, port, "SHOW VERSION"))
+    start(command, &directory.join("pgbouncer.log"), TEST_LIMIT, || console(directory, port, "SHOW VERSION"))
 }
 
 /// Runs a command of the console, which is a database of its own.

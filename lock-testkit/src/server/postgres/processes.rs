@@ -8,7 +8,8 @@ use std::{fs, io, thread};
 use lock_core::Moment;
 
 use crate::Process;
-use crate::server::process::{SIGNAL_TIMEOUT, is_stopped};
+use crate::server::process::is_stopped;
+use crate::support::TEST_LIMIT;
 use crate::system::{Signal, send};
 
 /// Stops all processes with SIGSTOP, and returns when they are stopped.
@@ -38,7 +39,7 @@ pub(super) fn kill(main: &Process, data: &Path) -> io::Result<()> {
 
 /// Sends a signal to all processes except the main one, until a condition on them is true.
 fn signal_until(signal: Signal, main: &Process, data: &Path, is_done: impl Fn(&[u32]) -> bool) -> io::Result<()> {
-    let deadline = Moment::now().saturating_add(SIGNAL_TIMEOUT);
+    let deadline = Moment::now().saturating_add(TEST_LIMIT);
     loop {
         let others = others(main, data)?;
         for process in &others {
@@ -48,7 +49,8 @@ fn signal_until(signal: Signal, main: &Process, data: &Path, is_done: impl Fn(&[
             return Ok(());
         }
         if deadline.remaining().is_zero() {
-            let message = format!("{signal:?} had no effect on the server's processes {others:?} within 10 s");
+            let message =
+                format!("{signal:?} had no effect on the server's processes {others:?} within {TEST_LIMIT:?}");
             return Err(io::Error::new(io::ErrorKind::TimedOut, message));
         }
         thread::sleep(Duration::from_millis(1));

@@ -10,9 +10,7 @@ use super::cluster::{data_path, finish};
 use super::program::Programs;
 use super::session::{self, NAME};
 use crate::fault::Proxy;
-
-/// How long a new replica may take until it receives the changes of its primary.
-const STREAM_TIMEOUT: Duration = Duration::from_secs(60);
+use crate::support::TEST_LIMIT;
 
 /// The server that a replica follows.
 #[derive(Clone, Debug)]
@@ -56,7 +54,7 @@ impl Primary {
             "SELECT 1 FROM pg_stat_replication
              WHERE application_name = '{name}' AND state = 'streaming' AND sync_state = '{state}'"
         );
-        let deadline = Moment::now().saturating_add(STREAM_TIMEOUT);
+        let deadline = Moment::now().saturating_add(TEST_LIMIT);
         while self.query(&sql)?.is_empty() {
             if deadline.remaining().is_zero() {
                 let message = "the new replica does not receive the changes of its primary within 60 s";

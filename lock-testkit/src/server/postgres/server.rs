@@ -131,7 +131,7 @@ impl PostgresServer {
     ///
     /// # Errors
     ///
-    /// The server's error, such as `ERROR 42P01: relation "a" does not exist`; no reply within 10 s, for example
+    /// The server's error, such as `ERROR 42P01: relation "a" does not exist`; no reply within 60 s, for example
     /// because the server is stopped.
     pub fn query(&self, sql: &str) -> io::Result<Rows> {
         session::query(&self.unix_socket(), NAME, sql)
@@ -154,7 +154,7 @@ impl PostgresServer {
     ///
     /// # Errors
     ///
-    /// If the server is not running, or does not end within 10 s, for example because it is stopped.
+    /// If the server is not running, or does not end within 60 s, for example because it is stopped.
     pub fn shut_down(&self) -> io::Result<()> {
         act::log(self.port(), "is shut down");
         self.process().end(Signal::SIGINT)
@@ -213,10 +213,14 @@ impl PostgresServer {
     ///
     /// # Errors
     ///
-    /// If this server is not a replica, or does not accept writes within 10 s.
+    /// If this server is not a replica, or does not accept writes within 50 s.
     pub fn promote(&self) -> io::Result<()> {
         act::log(self.port(), "is promoted");
-        self.query("SELECT pg_promote()").map(drop)
+        // It returns false after 50 s, which is before the query times out.
+        if self.query("SELECT 1 WHERE pg_promote(true, 50)")?.is_empty() {
+            return Err(io::Error::new(io::ErrorKind::TimedOut, "the replica was not promoted within 50 s"));
+        }
+        Ok(())
     }
 
     /// The server's log since its first start.

@@ -1,14 +1,11 @@
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
+use crate::support::TEST_LIMIT;
 use crate::system::{self, UnixStream};
 
 /// The superuser of a private server, and the name of its database.
 pub(super) const NAME: &str = "hasp";
-
-/// How long the server may take to send the next bytes of a reply.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The rows of a reply. Each value is text; `None` is NULL.
 pub(super) type Rows = Vec<Vec<Option<String>>>;
@@ -23,8 +20,8 @@ pub(super) fn socket(directory: &Path, port: u16) -> PathBuf {
 /// The format of the messages is in the chapter "Frontend/Backend Protocol" of `PostgreSQL`'s documentation.
 pub(super) fn query(socket: &Path, database: &str, sql: &str) -> io::Result<Rows> {
     let mut session = Session(system::connect(socket)?);
-    session.0.set_read_timeout(Some(REPLY_TIMEOUT))?;
-    session.0.set_write_timeout(Some(REPLY_TIMEOUT))?;
+    session.0.set_read_timeout(Some(TEST_LIMIT))?;
+    session.0.set_write_timeout(Some(TEST_LIMIT))?;
     // The version 3.0, and the parameters, each with a zero byte at its end.
     let mut startup = 0x0003_0000_u32.to_be_bytes().to_vec();
     startup.extend_from_slice(format!("user\0{NAME}\0database\0{database}\0application_name\0testkit\0\0").as_bytes());

@@ -3,19 +3,16 @@ use std::iter::repeat_with;
 use std::net::Shutdown;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
-use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use redis::{FromRedisValue, RedisResult, Value};
 
 use crate::resp;
+use crate::support::TEST_LIMIT;
 use crate::system::{self, UnixStream};
 
 /// The Redis user of the testkit.
 pub(super) const USER: &str = "testkit";
-
-/// How long an admin command may wait for its reply.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The testkit's own access to a private server. It uses the Unix socket and a separate user, so it works whatever a
 /// test does to other users and connections.
@@ -86,8 +83,8 @@ pub(super) struct Connection {
 impl Connection {
     fn open(socket: &Path) -> io::Result<Self> {
         let stream = system::connect(socket)?;
-        stream.set_read_timeout(Some(REPLY_TIMEOUT))?;
-        stream.set_write_timeout(Some(REPLY_TIMEOUT))?;
+        stream.set_read_timeout(Some(TEST_LIMIT))?;
+        stream.set_write_timeout(Some(TEST_LIMIT))?;
         Ok(Self { stream, received: BytesMut::new() })
     }
 

@@ -8,14 +8,12 @@ use redis::RedisResult;
 use super::nodes::{DOWN_AFTER, NEVER, logs, start_all};
 use super::server::{RedisServer, RedisServerBuilder};
 use crate::port::Port;
+use crate::support::TEST_LIMIT;
 
 /// The number of slots of a Redis Cluster.
 const SLOTS: u16 = 16_384;
 
 const MASTERS: u16 = 3;
-
-/// How long the nodes may take to agree. They need two seconds, because a new master refuses writes for so long.
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A private Redis Cluster with three masters and one replica for each. All slots are assigned. The nodes are
 /// [`RedisServer`]s, so a test can kill, stop and restart each of them. A restarted node rejoins the cluster.
@@ -115,7 +113,7 @@ impl RedisCluster {
                 break;
             }
             let port = target.peer_port().to_string();
-            let mut migrate = vec!["MIGRATE", "127.0.0.1", &port, "", "0", "5000"];
+            let mut migrate = vec!["MIGRATE", "127.0.0.1", &port, "", "0", "50000"];
             if let Some(password) = &target.password {
                 migrate.extend(["AUTH", password]);
             }
@@ -191,14 +189,12 @@ impl RedisCluster {
 
     /// Waits until `condition` is true on every node.
     fn settle(&self, what: &str, condition: impl Fn(&RedisServer) -> RedisResult<bool>) -> io::Result<()> {
-        let deadline = Moment::now().saturating_add(SETTLE_TIMEOUT);
+        let deadline = Moment::now().saturating_add(TEST_LIMIT);
         for node in self.iter() {
             while !condition(node).map_err(io::Error::other)? {
                 if deadline.remaining().is_zero() {
-                    let message = format!(
-                        "expected within {SETTLE_TIMEOUT:?} that {what}; the log of {node:?}:\n{}",
-                        node.log()?
-                    );
+                    let message =
+                        format!("expected within {TEST_LIMIT:?} that {what}; the log of {node:?}:\n{}", node.log()?);
                     return Err(io::Error::new(io::ErrorKind::TimedOut, message));
                 }
                 thread::sleep(Duration::from_millis(25));
@@ -207,7 +203,7 @@ impl RedisCluster {
         Ok(())
     }
 
-    /// Sends a command to each node until one answers. It skips stopped nodes, because each would take ten seconds to
+    /// Sends a command to each node until one answers. It skips stopped nodes, because each would take a minute to
     /// time out.
     fn ask<T: redis::FromRedisValue>(&self, arguments: &[&str]) -> RedisResult<T> {
         let mut last = None;

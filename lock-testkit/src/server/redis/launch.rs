@@ -1,12 +1,12 @@
 use std::ffi::OsString;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use super::admin::AdminClient;
 use crate::Process;
 use crate::server::program;
 use crate::server::start::start;
+use crate::support::TEST_LIMIT;
 
 /// The program to run.
 pub(super) struct Program {
@@ -31,9 +31,6 @@ pub(super) fn find_program(named: Option<OsString>, path: Option<OsString>) -> i
     program::find("redis-server", VARIABLE, "redis-server", named, path)
 }
 
-/// How long a server may take until it answers PING, also if it has to load data.
-const START_TIMEOUT: Duration = Duration::from_secs(30);
-
 /// Starts the program in its directory, and waits until it answers PING. If a port is in use, the error is `AddrInUse`.
 pub(super) fn run(program: &Program, directory: &Path, admin: &AdminClient) -> io::Result<Process> {
     let mut command = Process::command(&program.path);
@@ -42,7 +39,7 @@ pub(super) fn run(program: &Program, directory: &Path, admin: &AdminClient) -> i
         command.arg("--sentinel");
     }
     admin.reset_count();
-    start(command, &log_path(directory), START_TIMEOUT, || admin.command::<String>(&["PING"]).map_err(io::Error::other))
+    start(command, &log_path(directory), TEST_LIMIT, || admin.command::<String>(&["PING"]).map_err(io::Error::other))
 }
 
 pub(super) fn config_path(directory: &Path) -> PathBuf {

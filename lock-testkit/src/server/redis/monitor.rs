@@ -3,18 +3,15 @@ use std::fmt;
 use std::io;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
-use std::time::Duration;
 
 use lock_core::Moment;
 use redis::RedisResult;
 
 use super::admin::{AdminClient, CloseOnDrop, Connection};
+use crate::support::TEST_LIMIT;
 
 /// How many commands a monitor keeps.
 const KEPT: usize = 100_000;
-
-/// How long the server may take to report a command that it has answered.
-const ECHO_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Records the commands of all clients of a private server in the order of their execution, with Redis's MONITOR.
 ///
@@ -55,7 +52,7 @@ impl Monitor {
     ///
     /// # Errors
     ///
-    /// If the server has ended, or does not answer within 10 s.
+    /// If the server has ended, or does not answer within 60 s.
     pub fn commands(&self) -> RedisResult<Vec<Monitored>> {
         // The server reports commands in the order of their execution. So when the mark arrives, all earlier commands
         // have arrived.
@@ -142,14 +139,17 @@ impl Record {
 
     /// Waits until a command with the argument `mark` is recorded.
     fn lock_after(&self, mark: &str) -> io::Result<MutexGuard<'_, RecordState>> {
-        let deadline = Moment::now().saturating_add(ECHO_TIMEOUT);
+        let deadline = Moment::now().saturating_add(TEST_LIMIT);
         let mut state = self.lock();
         while !state.lines.iter().rev().any(|line| line.arguments.iter().any(|argument| argument == mark)) {
             if let Some(kind) = state.ended {
                 return Err(io::Error::new(kind, "the monitored Redis server has ended; start another monitor"));
             }
             if deadline.remaining().is_zero() {
-                return Err(io::Error::new(io::ErrorKind::TimedOut, "MONITOR did not report a command within 10 s"));
+                return Err(io::Error::new(
+                    io::ErrorKind::TimedOut,
+                    format!("MONITOR did not report a command within {TEST_LIMIT:?}"),
+                ));
             }
             state = self.grown.wait_timeout(state, deadline.remaining()).unwrap_or_else(PoisonError::into_inner).0;
         }

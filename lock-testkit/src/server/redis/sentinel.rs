@@ -6,9 +6,7 @@ use redis::RedisResult;
 
 use super::nodes::{DOWN_AFTER, NEVER, logs, start_all};
 use super::server::{RedisServer, RedisServerBuilder};
-
-/// How long the sentinels may take to find each other, and to start a failover.
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
+use crate::support::TEST_LIMIT;
 
 /// Timings in milliseconds that let the sentinels find each other quickly. Sentinels have no configuration options for
 /// them. By default they would announce themselves every two seconds, and ask the master for its replicas every ten
@@ -240,11 +238,10 @@ impl Drop for RedisSentinel {
 }
 
 fn settle(node: &RedisServer, what: &str, condition: impl Fn() -> RedisResult<bool>) -> io::Result<()> {
-    let deadline = Moment::now().saturating_add(SETTLE_TIMEOUT);
+    let deadline = Moment::now().saturating_add(TEST_LIMIT);
     while !condition().map_err(io::Error::other)? {
         if deadline.remaining().is_zero() {
-            let message =
-                format!("expected within {SETTLE_TIMEOUT:?} that {what}; the log of {node:?}:\n{}", node.log()?);
+            let message = format!("expected within {TEST_LIMIT:?} that {what}; the log of {node:?}:\n{}", node.log()?);
             return Err(io::Error::new(io::ErrorKind::TimedOut, message));
         }
         thread::sleep(Duration::from_millis(10));

@@ -180,7 +180,7 @@ impl RedisServer {
     ///
     /// # Errors
     ///
-    /// An error reply; a reply that cannot be converted to `T`; no reply within 10 s, for example because the server is
+    /// An error reply; a reply that cannot be converted to `T`; no reply within 60 s, for example because the server is
     /// stopped.
     pub fn command<T: FromRedisValue>(&self, arguments: &[&str]) -> RedisResult<T> {
         act::log_command(self.port(), arguments);

@@ -10,7 +10,7 @@ use std::{env, iter};
 use crate::Process;
 use crate::port::Port;
 
-/// How long a four-letter command may wait for its answer.
+/// How long a member may take to name its mode. A stopped member never does, and must not end the search.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The same while a server starts. It is shorter, because a server that receives a command too early never answers it.
