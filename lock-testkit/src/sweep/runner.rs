@@ -3,7 +3,7 @@ use std::time::Duration;
 use std::{fs, io, thread};
 
 use futures_util::future::{join_all, select_all, try_join_all};
-use lock_core::{Locks, Options};
+use lock_core::{Locks, Moment, Options};
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
@@ -120,12 +120,19 @@ impl Runner {
     }
 }
 
-/// Waits for up to half a second until the machine has time for another run. On an overloaded machine the requests
-/// would time out, and the runs would differ from their recordings.
+/// Pauses up to 25 times, until the machine and this runtime have time for another run. Otherwise the requests would
+/// time out, and their retries would keep the runtime overloaded.
 async fn idle_core() -> io::Result<()> {
+    const PAUSE: Duration = Duration::from_millis(20);
+
     let cores = thread::available_parallelism()?.get();
     for _ in 0..25 {
-        sleep(Duration::from_millis(20)).await;
+        let late_at = Moment::now().saturating_add(PAUSE * 2);
+        sleep(PAUSE).await;
+        // A runtime has only one thread for each core, however many of its tasks wait for one.
+        if Moment::now() > late_at {
+            continue;
+        }
         // The fourth field counts the threads that can run, including this one (proc(5)).
         let running =
             fs::read_to_string("/proc/loadavg")?.split([' ', '/']).nth(3).and_then(|count| count.parse().ok());
