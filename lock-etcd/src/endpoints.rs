@@ -133,13 +133,11 @@ impl Endpoints {
     /// Takes the error of a call that began at `start`. If most endpoints have led that call to another cluster, a new
     /// client would choose that one. So once the leases of `ttl` have ended, the error asks for a restart.
     pub(crate) fn explain_replacement(&self, error: Error, start: Moment, ttl: Duration) -> Error {
-        let refused = self.clients.iter().filter(|client| client.membership.is_refused_since(start)).count();
-        match &self.cluster.replacement {
-            Some(replacement) if refused > self.clients.len() / 2 && error.kind() == ErrorKind::Unavailable => {
-                replacement.delay(error.with_advice(OTHER_CLUSTER), ttl)
-            }
-            _ => error,
+        let refused = self.clients.iter().filter(|client| client.membership.is_replaced_since(start)).count();
+        if refused > self.clients.len() / 2 && error.kind() == ErrorKind::Unavailable {
+            return self.cluster.replacement.delay(error.with_advice(OTHER_CLUSTER), ttl);
         }
+        error
     }
 
     /// The number of endpoints; at least one.
@@ -219,6 +217,8 @@ impl Endpoints {
         })
         .await
         .map(drop)
+        // The holders must stop now, because new clients accept a cluster that has lost data.
+        .map_err(|failure| if failure.has_earlier_revision() { Failure::LeaseGone } else { failure })
     }
 
     pub(crate) async fn revoke(&self, id: i64) -> Revoked {
@@ -279,7 +279,9 @@ impl Endpoints {
     /// Continues with one endpoint of the chosen cluster.
     fn adopt(&self, Vote { cluster_id, mut ballots }: Vote) {
         self.cluster.id.get_or_init(|| cluster_id);
-        ballots.retain(|ballot| self.clients[ballot.at].membership.check(Some(&ballot.header)).is_ok());
+        ballots.retain(|ballot| {
+            self.clients[ballot.at].membership.check(Some(&ballot.header), cluster::ANY_REVISION).is_ok()
+        });
         let chosen = fastrand::choice(ballots).expect("an endpoint has named the chosen cluster");
         self.current.store(chosen.at, Ordering::Relaxed);
     }

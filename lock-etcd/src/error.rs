@@ -44,6 +44,8 @@ pub(crate) enum Failure {
     UnexpectedAnswer(&'static str),
     /// The answer came from another cluster, so ours has not seen the request.
     OtherCluster { found: u64, expected: u64 },
+    /// The answer came from a cluster with our id, which lacks writes that ours has had.
+    EarlierRevision { from: i64, to: i64 },
     /// A refusal that counts as an outage. Either the server does not let us read its cluster id, and so may belong to
     /// a cluster with other users, or a later login may succeed.
     Unidentified(Box<Self>),
@@ -107,6 +109,14 @@ impl Failure {
 
     pub(crate) fn is_transport_error(&self) -> bool {
         matches!(self, Self::Client(error) | Self::Connect(error) if !is_from_server(error))
+    }
+
+    /// Whether any endpoint has led to a cluster that has lost data.
+    pub(crate) fn has_earlier_revision(&self) -> bool {
+        match self {
+            Self::AtEndpoints(tried) => tried.iter().any(|one| one.failure.has_earlier_revision()),
+            _ => matches!(self, Self::EarlierRevision { .. }),
+        }
     }
 
     pub(crate) fn is_unidentified(&self) -> bool {
@@ -240,6 +250,11 @@ impl Failure {
                 format!("{server} leads to another cluster (id {found:x}, expected {expected:x})"),
                 OTHER_CLUSTER,
             ),
+            Self::EarlierRevision { from, to } => Diagnosis::outage(
+                Effect::None,
+                format!("{server} leads to a cluster that has lost data (revision {from} went back to {to})"),
+                OTHER_CLUSTER,
+            ),
             Self::Unidentified(refusal) => Diagnosis { kind: ErrorKind::Unavailable, ..refusal.diagnose(server) },
             Self::Secrets { problem, remedy } => Diagnosis::new(
                 ErrorKind::InvalidInput,
@@ -281,6 +296,7 @@ impl Failure {
             Self::NotConnected(_)
             | Self::Timeout(_)
             | Self::OtherCluster { .. }
+            | Self::EarlierRevision { .. }
             | Self::Disagreement(_)
             | Self::Secrets { .. }
             | Self::GrpcProxy

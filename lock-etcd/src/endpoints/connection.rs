@@ -11,7 +11,7 @@ use futures_util::FutureExt;
 use lock_core::backend::LossSignal;
 use tokio::sync::Semaphore;
 
-use super::cluster::{Cluster, Membership};
+use super::cluster::{ANY_REVISION, Cluster, Membership};
 use crate::error::Failure;
 
 /// Well below the 100 streams that a proxy should allow (RFC 9113, section 6.5.2).
@@ -66,8 +66,9 @@ impl Connection {
         if self.membership.is_refused() {
             probe().await.map_err(Failure::of_unknown_cluster)?;
         }
+        let least = if T::IS_BY_CONSENSUS { self.cluster().revision() } else { ANY_REVISION };
         let failure = match request.await {
-            Ok(answer) => return self.check(answer.origin()).map(|()| answer),
+            Ok(answer) => return self.check_since(answer.origin(), least).map(|()| answer),
             Err(error) => Failure::from(error),
         };
         // An error such as "lease not found" has no cluster id, so a probe checks where it came from. A load balancer
@@ -81,14 +82,20 @@ impl Connection {
     /// Fails if an answer comes from another cluster. The connection is then replaced, because it would stay with that
     /// cluster after the address is corrected.
     pub(crate) fn check(&self, header: Option<&ResponseHeader>) -> Result<(), Failure> {
-        self.membership.check(header).inspect_err(|_| self.mark_unusable())
+        self.check_since(header, ANY_REVISION)
+    }
+
+    /// Like [`check`](Self::check), for an answer that must have at least the revision `least`.
+    fn check_since(&self, header: Option<&ResponseHeader>, least: i64) -> Result<(), Failure> {
+        self.membership.check(header, least).inspect_err(|_| self.mark_unusable())
     }
 
     /// Proves with one small read that the connection leads to the leader of our cluster.
     pub(crate) async fn probe(&self) -> Result<(), Failure> {
         let key = &*self.membership.cluster.probe_key;
+        let least = self.cluster().revision();
         let answer = self.kv.clone().get(key, Some(GetOptions::new().with_count_only())).await?;
-        self.check(answer.header())
+        self.check_since(answer.header(), least)
     }
 
     /// Makes the next request open a new connection, unless the program provided the client.
@@ -124,17 +131,24 @@ impl Connection {
 
 /// The result of a request. Every result must implement this trait, so no request can skip the cluster check.
 pub(crate) trait Answer: Send + 'static {
+    /// Whether the member has applied all earlier writes of the cluster before it answers.
+    const IS_BY_CONSENSUS: bool = false;
+
     /// The header, which names the cluster that has answered.
     fn origin(&self) -> Option<&ResponseHeader>;
 }
 
 impl Answer for TxnResponse {
+    const IS_BY_CONSENSUS: bool = true;
+
     fn origin(&self) -> Option<&ResponseHeader> {
         self.header()
     }
 }
 
 impl Answer for GetResponse {
+    const IS_BY_CONSENSUS: bool = true;
+
     fn origin(&self) -> Option<&ResponseHeader> {
         self.header()
     }

@@ -144,7 +144,7 @@ async fn a_member_without_a_leader_has_a_vote() {
 }
 
 #[tokio::test]
-async fn a_restored_cluster_is_refused_unless_it_has_the_same_id() {
+async fn a_restored_cluster_is_refused_even_if_it_has_the_same_id() {
     let (original, directory) = (one(), TempFolder::new("hasp-restore-").unwrap());
     let proxy = proxy(&original);
     let old = Etcd::connect_with([url(&proxy)], patient()).await.unwrap();
@@ -163,13 +163,46 @@ async fn a_restored_cluster_is_refused_unless_it_has_the_same_id() {
     let new = Etcd::connect_with([url(&proxy)], patient()).await.unwrap();
     assert!(new.inspect(&held.claim.key).await.unwrap().held);
 
-    // A restore with the same peer URLs and token has the same id. It has lost `b`, and grants it again.
-    let holder = etcd(&restored).await;
-    let _held = acquire(&holder, &renewed_claim("b", secs(600))).await;
+    // A restore with the same peer URLs and token has the same id. It has lost `b`, so its revision is earlier.
+    let holder = Etcd::connect_with([url(&proxy)], patient()).await.unwrap();
+    acquire(&holder, &renewed_claim("c", secs(600))).await;
+    let held = acquire(&holder, &renewed_claim("b", secs(600))).await;
+    assert!(new.inspect(&held.claim.key).await.unwrap().held);
+    let named = Etcd::connect_with([url(&proxy)], patient().with_cluster_id(id(&restored).await)).await.unwrap();
     let twin = restore("second");
     redirect(&proxy, &twin);
-    let claim = renewed_claim("b", secs(600));
-    eventually("the lock is granted again", async || matches!(new.try_acquire(&claim).await, Ok(Some(_)))).await;
+    for standby in [new, named] {
+        eventually("the standby asks for a restart", async || {
+            let error = standby.try_acquire(&renewed_claim("b", secs(2))).await.unwrap_err();
+            error.kind() == ErrorKind::Rejected && error.to_string().contains("a cluster that has lost data (revision")
+        })
+        .await;
+    }
+    // A new client would get the lock, so the holder must not wait for its deadline.
+    eventually("the lock is lost", async || renew(&holder, &held).await.unwrap_err().kind() == ErrorKind::Lost).await;
+}
+
+#[tokio::test]
+async fn a_rebuilt_cluster_stays_refused_at_an_endpoint_that_comes_back_late() {
+    let (original, directory) = (one(), TempFolder::new("hasp-restore-").unwrap());
+    let snapshot = EtcdSnapshot::save(original.member(0), &directory.path().join("snapshot")).unwrap();
+    let [first, twin] = ["first", "second"].map(|name| snapshot.restore(&directory.path().join(name)).unwrap());
+    let proxies = [proxy(&first), proxy(&first), proxy(&first)];
+    let standby = Etcd::connect_with(proxies.iter().map(url), patient()).await.unwrap();
+    let claim = renewed_claim("a", secs(600));
+    let write = async |etcd: &Etcd, times| {
+        for _ in 0..times {
+            etcd.release(&acquire(etcd, &renewed_claim("other", secs(600))).await).await.unwrap();
+        }
+    };
+    write(&standby, 3).await;
+    proxies[2].refuse_connections();
+    proxies.iter().for_each(|proxy| redirect(proxy, &twin));
+    let setbacks = async || standby.inspect(&claim.key).await.unwrap_err().to_string().matches("has lost data").count();
+    eventually("two endpoints show the loss", async || setbacks().await == 2).await;
+    write(&*etcd(&twin).await, 10).await;
+    proxies[2].accept_connections().unwrap();
+    eventually("the third is refused too", async || setbacks().await == 3).await;
 }
 
 /// A restart would choose the other cluster. That is right only if ours is gone, and its leases have ended.
