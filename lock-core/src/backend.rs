@@ -48,6 +48,7 @@
 
 pub mod batch;
 mod claim;
+mod doubt;
 mod grant;
 mod guarantees;
 mod replacement;
@@ -66,6 +67,7 @@ use std::time::Duration;
 pub use async_trait::async_trait;
 
 pub use self::claim::{Claim, ClaimId};
+pub use self::doubt::DoubtSignal;
 pub(crate) use self::grant::Waiters;
 pub use self::grant::{Grant, LossSignal, Renew, Renewal};
 pub use self::guarantees::{Exclusion, Expiry, Fencing, Guarantees, NodeFailure, OwnerCheck, WakeUp};

@@ -84,7 +84,7 @@ pub(crate) use self::supervision::Dependant;
 use self::supervision::{KeeperStarter, Supervisor};
 pub(crate) use self::work::{GuardState, Work};
 pub(crate) use self::worker::Worker;
-use crate::backend::{Backend, Expiry, Guarantees};
+use crate::backend::{Backend, DoubtSignal, Expiry, Guarantees};
 use crate::flag::Flag;
 use crate::{Effect, Error, ErrorKind, LockKey, LossReason, Moment, Options, Result};
 
@@ -112,6 +112,8 @@ pub(crate) struct Driver {
     state: Mutex<DriverState>,
     /// Wakes the keeper.
     wake: Notify,
+    /// Follows the doubt signals of the grants. It also wakes the keeper.
+    doubt: DoubtSignal,
     /// Wakes the tasks that can start a keeper.
     keeper_wanted: Notify,
     /// Notifies `shutdown` whenever a call or a pending release ends.
@@ -128,6 +130,10 @@ struct DriverState {
     pending_releases: PendingReleases,
     /// Leases whose loss signals no keeper watches yet.
     unwatched_signals: Vec<Arc<HeldLease>>,
+    /// The doubt signal of the last grant that had one. Usually all grants share it.
+    last_doubt_signal: Option<DoubtSignal>,
+    /// The last doubt that was passed on to the leases in the schedule.
+    doubted_at: Option<Moment>,
     /// The lease of each running job, by key and job id. A lost lease is in no other list.
     jobs: BTreeMap<(LockKey, u64), Arc<HeldLease>>,
     closing: Option<Closing>,
@@ -153,6 +159,7 @@ impl Driver {
             state: Mutex::new(DriverState::new(&report)),
             report,
             wake: Notify::new(),
+            doubt: DoubtSignal::new(),
             keeper_wanted: Notify::new(),
             settled: Notify::new(),
             progress: AtomicU64::new(0),
@@ -165,11 +172,18 @@ impl Driver {
     /// Starts to renew a granted lease, and to end it on time.
     fn track(self: &Arc<Self>, held: &Arc<HeldLease>, now: Moment) {
         let mut state = self.state();
+        if let Some(signal) = &held.grant.doubt
+            && !state.last_doubt_signal.as_ref().is_some_and(|last| last.is_same_as(signal))
+        {
+            self.doubt.follow(state.last_doubt_signal.insert(signal.clone()));
+        }
+        // The reply with the grant may be older than the doubt.
+        state.doubted_at.into_iter().for_each(|at| held.doubt(at, now));
         if let Some(due) = state.schedule.insert(held, now) {
             self.wake_keeper_at(&mut state, due);
         }
+        state.supervisor.listens |= held.grant.has_signal();
         if held.grant.loss.is_some() {
-            state.supervisor.listens = true;
             state.unwatched_signals.push(Arc::clone(held));
             self.wake_keeper_at(&mut state, now);
         }
@@ -432,6 +446,8 @@ impl DriverState {
             schedule: Schedule::default(),
             pending_releases: PendingReleases::new(report),
             unwatched_signals: Vec::new(),
+            last_doubt_signal: None,
+            doubted_at: None,
             jobs: BTreeMap::new(),
             closing: None,
             keeper: KeeperState::default(),

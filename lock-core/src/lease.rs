@@ -96,6 +96,12 @@ pub(crate) fn deadline(sent_at: Moment, ttl: Duration) -> Moment {
     sent_at.saturating_add(safe - rest)
 }
 
+/// The shortest ttl, within a millisecond, for which [`deadline`] leaves the holder at least `left`.
+pub(crate) fn ttl_that_leaves(left: Duration) -> Duration {
+    let millis = (left + drift(Duration::ZERO)).as_millis() + 1;
+    Duration::from_millis((millis * 100).div_ceil(99).try_into().unwrap_or(u64::MAX))
+}
+
 /// Refuses a ttl outside the range from `min_ttl` to [`Lease::MAX_TTL`].
 pub(crate) fn check_ttl(ttl: Duration, min_ttl: Duration, backend: &str, operation: &'static str) -> Result<()> {
     let (problem, advice) = if ttl < min_ttl {

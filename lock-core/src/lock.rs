@@ -52,11 +52,20 @@ pub struct Lock {
     lease: Lease,
     owner: Option<Owner>,
     mode: Mode,
+    /// See [`Claim::is_after_work`](crate::backend::Claim::is_after_work).
+    is_after_work: bool,
 }
 
 impl Lock {
     pub(crate) fn new(handle: &Arc<KeeperRef>, key: LockKey) -> Self {
-        Self { lease: handle.driver.options.lease, handle: Arc::clone(handle), key, owner: None, mode: Mode::Exclusive }
+        Self {
+            lease: handle.driver.options.lease,
+            handle: Arc::clone(handle),
+            key,
+            owner: None,
+            mode: Mode::Exclusive,
+            is_after_work: false,
+        }
     }
 
     /// Returns the same lock with another lease.
@@ -437,7 +446,13 @@ impl Lock {
     }
 
     fn request(&self) -> LockRequest<'_> {
-        LockRequest { key: &self.key, owner: self.owner, lease: self.lease, mode: self.mode }
+        LockRequest {
+            key: &self.key,
+            owner: self.owner,
+            lease: self.lease,
+            mode: self.mode,
+            is_after_work: self.is_after_work,
+        }
     }
 }
 

@@ -25,6 +25,9 @@ pub struct Claim {
     pub label: Option<Arc<str>>,
     /// With whom the claim would share the lock.
     pub mode: Mode,
+    /// Whether the lock only records work that is done already. A backend must not refuse it as a precaution, because
+    /// the work would then be repeated.
+    pub is_after_work: bool,
     pub(crate) keeper_thread: bool,
 }
 
@@ -32,7 +35,16 @@ impl Claim {
     /// Creates an exclusive claim with a new id and no label.
     #[must_use]
     pub fn new(key: LockKey, owner: Owner, lease: Lease) -> Self {
-        Self { key, owner, id: ClaimId::random(), lease, label: None, mode: Mode::Exclusive, keeper_thread: false }
+        Self {
+            key,
+            owner,
+            id: ClaimId::random(),
+            lease,
+            label: None,
+            mode: Mode::Exclusive,
+            is_after_work: false,
+            keeper_thread: false,
+        }
     }
 
     /// Returns the same claim with a label.

@@ -3,7 +3,7 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use crate::backend::Claim;
+use crate::backend::{Claim, DoubtSignal};
 use crate::flag::Flag;
 use crate::{FencingToken, Moment};
 
@@ -23,6 +23,7 @@ pub struct Grant {
     pub state: Option<Arc<dyn Any + Send + Sync>>,
     /// Fired by the backend if it detects a loss before the next renewal would.
     pub loss: Option<LossSignal>,
+    pub(crate) doubt: Option<DoubtSignal>,
     pub(crate) waiters: OnceLock<Waiters>,
     pub(crate) is_renewed_alone: bool,
 }
@@ -39,8 +40,17 @@ impl Grant {
     /// Creates a grant without fencing token, state or signal.
     #[must_use]
     pub fn new(claim: Claim, sent_at: Moment, ttl: Duration) -> Self {
-        let waiters = OnceLock::new();
-        Self { claim, fencing_token: None, sent_at, ttl, state: None, loss: None, waiters, is_renewed_alone: false }
+        Self {
+            claim,
+            fencing_token: None,
+            sent_at,
+            ttl,
+            state: None,
+            loss: None,
+            doubt: None,
+            waiters: OnceLock::new(),
+            is_renewed_alone: false,
+        }
     }
 
     /// Returns the same grant with a fencing token.
@@ -62,6 +72,18 @@ impl Grant {
     pub fn with_loss_signal(mut self, signal: LossSignal) -> Self {
         self.loss = Some(signal);
         self
+    }
+
+    /// Returns the same grant, which the keeper confirms whenever `signal` is raised.
+    #[must_use]
+    pub fn with_doubt_signal(mut self, signal: &DoubtSignal) -> Self {
+        self.doubt = Some(signal.clone());
+        self
+    }
+
+    /// Whether the backend can report a loss or a doubt between two renewals.
+    pub(crate) fn has_signal(&self) -> bool {
+        self.loss.is_some() || self.doubt.is_some()
     }
 
     /// Returns the same grant, which the keeper renews in a call of its own. Use it if renewals cannot share a request.

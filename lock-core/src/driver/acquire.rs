@@ -52,6 +52,7 @@ pub(crate) struct LockRequest<'a> {
     pub(crate) owner: Option<Owner>,
     pub(crate) lease: Lease,
     pub(crate) mode: Mode,
+    pub(crate) is_after_work: bool,
 }
 
 impl<'a> Acquisition<'a> {
@@ -360,8 +361,8 @@ impl<'a> Acquisition<'a> {
         self.has_effect = true;
         self.driver.add_pending_release(PendingRelease::of_grant(grant, std::mem::take(&mut self.uncertain)));
         self.driver.keeper_starter().ensure_keeper();
-        let Claim { ref key, lease, mode, .. } = self.claim;
-        self.claim = claim(self.driver, &LockRequest { key, owner: self.owner, lease, mode });
+        let Claim { ref key, lease, mode, is_after_work, .. } = self.claim;
+        self.claim = claim(self.driver, &LockRequest { key, owner: self.owner, lease, mode, is_after_work });
     }
 
     fn entry(&self) -> &QueueEntry {
@@ -447,7 +448,7 @@ impl Drop for Acquisition<'_> {
 }
 
 fn claim(driver: &Driver, request: &LockRequest<'_>) -> Claim {
-    let &LockRequest { key, owner, lease, mode } = request;
+    let &LockRequest { key, owner, lease, mode, is_after_work } = request;
     let [new_owner, id] = random_bits();
     Claim {
         key: key.clone(),
@@ -456,6 +457,7 @@ fn claim(driver: &Driver, request: &LockRequest<'_>) -> Claim {
         lease,
         label: driver.options.label.clone(),
         mode,
+        is_after_work,
         keeper_thread: driver.options.keeper_thread,
     }
 }

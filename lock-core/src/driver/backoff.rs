@@ -14,6 +14,10 @@ impl Backoff {
     /// The pause of a caller that is short of time, for example during a shutdown.
     pub(crate) const HURRIED: Duration = Duration::from_millis(40);
 
+    /// The longest pause of a lease in doubt, without jitter. Its holder must learn of a loss within the time for which
+    /// a store that has lost its data grants no locks.
+    const IN_DOUBT: Duration = Duration::from_millis(400);
+
     /// For acquiring and releasing while the store cannot be reached.
     pub(crate) const fn of_outage() -> Self {
         Self { next: Duration::from_millis(50), longest: Duration::from_secs(1) }
@@ -37,6 +41,11 @@ impl Backoff {
     /// Begins with short pauses again.
     pub(crate) fn restart(&mut self) {
         self.next = self.next.min(Self::HURRIED);
+    }
+
+    /// Keeps the next pause short, for a lease in doubt.
+    pub(crate) fn shorten_for_doubt(&mut self) {
+        self.next = self.next.min(Self::IN_DOUBT);
     }
 
     /// Returns the next pause, and doubles the one after it.

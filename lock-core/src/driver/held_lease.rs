@@ -44,7 +44,7 @@ struct HeldState {
     queue: Option<Arc<LocalQueue>>,
     /// Counts the lock as held in the metrics, until the lease ends.
     counted: Option<GaugeGuard>,
-    /// The holder's runtime, while it may have to receive a loss signal.
+    /// The holder's runtime, while it may have to receive a signal of the backend.
     listener: Option<Dependant>,
     /// When the lease has ended.
     ended_at: Option<Moment>,
@@ -76,7 +76,7 @@ impl HeldLease {
             lease: LeaseState::new(&grant, driver.options.max_hold, granted_at),
             queue: Some(Arc::clone(&entry.queue)),
             counted: Some(driver.report.held()),
-            listener: grant.loss.as_ref().and_then(|_| Dependant::current(driver)),
+            listener: grant.has_signal().then(|| Dependant::current(driver)).flatten(),
             ended_at: None,
             bucket: None,
             releases: 0,
@@ -301,6 +301,11 @@ impl HeldLease {
     /// renewal in flight, and an extension is a renewal too.
     pub(crate) fn begin_renewal(&self, now: Moment, early: Early) -> Option<(RenewalId, Duration)> {
         self.at(now, |state| state.lease.begin_renewal(now, early))
+    }
+
+    /// See [`LeaseState::doubt`].
+    pub(super) fn doubt(&self, at: Moment, now: Moment) {
+        self.state().lease.doubt(at, now);
     }
 
     /// What the backend gets for a renewal with this ttl.

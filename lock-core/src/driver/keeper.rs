@@ -106,6 +106,7 @@ impl KeeperTask {
                 biased;
                 Some(()) = calls.next(), if !calls.is_empty() => steps += 1,
                 () = self.driver.wake.notified() => steps += 1,
+                () = self.driver.doubt.raised() => steps += 1,
                 () = until(wake_at) => steps += 1,
             }
         }
@@ -142,6 +143,12 @@ impl KeeperTask {
             self.driver.report.keeper_runs(now.saturating_duration_since(planned));
         }
         state.keeper.note_check();
+        if let Some(at) = self.driver.doubt.raised_at().filter(|at| Some(*at) > state.doubted_at) {
+            state.doubted_at = Some(at);
+            let leases = state.schedule.all();
+            leases.iter().for_each(|held| held.doubt(at, now));
+            state.schedule.update(&leases, now);
+        }
         let mut work =
             DueWork { close: state.closing.as_mut().and_then(Closing::take_for_keeper), ..DueWork::default() };
         let orphaned = &mut state.pending_releases.orphaned_calls;

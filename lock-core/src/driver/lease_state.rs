@@ -133,6 +133,8 @@ struct Rare {
     carried: Duration,
     /// Set while renewals fail.
     failure: Option<Failure>,
+    /// When the store may have lost the lock. Set until the store answers a later renewal.
+    doubted_at: Option<Moment>,
     /// Set when the holder has released a lock that stays held in the store for some time.
     planned_end: Option<PlannedEnd>,
 }
@@ -282,6 +284,28 @@ impl LeaseState {
         self.renew_at = self.renew_at.rounded_down(self.given() / 1_000).max(now);
     }
 
+    /// Makes a renewal due, because the store may have lost the lock at `at`. The short pause after the last request
+    /// prevents a busy loop if each request leads to a new doubt.
+    pub(crate) fn doubt(&mut self, at: Moment, now: Moment) {
+        if at < self.answered_at {
+            return;
+        }
+        let was_in_doubt = self.rare().doubted_at.replace(at).is_some();
+        if !was_in_doubt {
+            let earliest = self.answered_at.saturating_add(Backoff::of_renewal(self.ttl).first());
+            self.renew_at = earliest.max(now);
+        }
+    }
+
+    fn is_in_doubt(&self) -> bool {
+        self.rare.as_ref().is_some_and(|rare| rare.doubted_at.is_some())
+    }
+
+    /// Whether `renew_at` applies.
+    fn has_planned_renewal(&self) -> bool {
+        self.auto_renews || self.is_in_doubt()
+    }
+
     /// The ttl that the holder wants, or the shorter one that the store has granted.
     fn given(&self) -> Duration {
         self.ttl.min(self.kept_until.saturating_duration_since(self.answered_at))
@@ -295,7 +319,9 @@ impl LeaseState {
             }
             self.deadline = deadline;
             self.ttl = ttl;
-            self.renew_at = now.saturating_add(ttl / 3);
+            if !self.is_in_doubt() {
+                self.renew_at = now.saturating_add(ttl / 3);
+            }
             return Extended::Shortened;
         }
         let (answer, answered) = oneshot::channel();
@@ -359,7 +385,7 @@ impl LeaseState {
         }
         let soon = now.saturating_add(early.of(self.ttl));
         let is_held = self.phase.loss().is_none();
-        let is_due = (is_held && self.has_pending_extension()) || (self.auto_renews && self.renew_at <= soon);
+        let is_due = (is_held && self.has_pending_extension()) || (self.has_planned_renewal() && self.renew_at <= soon);
         let may_renew = is_held || self.renews_in_grace(now);
         if !may_renew || self.renewing || !is_due {
             return None;
@@ -371,7 +397,11 @@ impl LeaseState {
             rare.carried = rare.extensions.iter().map(|extension| extension.ttl).max().unwrap_or_default();
             rare.extensions.iter_mut().for_each(|extension| extension.sent_with = Some(id));
         }
-        Some((id, self.ttl_in_flight()))
+        if self.auto_renews || self.has_pending_extension() {
+            return Some((id, self.ttl_in_flight()));
+        }
+        // The confirmation of a fixed lease must not extend it.
+        Some((id, lease::ttl_that_leaves(self.margin(now)).min(self.longest)))
     }
 
     /// The ttl that the last renewal asks for.
@@ -416,6 +446,9 @@ impl LeaseState {
                 if error.kind() == ErrorKind::Lost {
                     self.apply(Event::Lose(LossReason::NotHeld));
                 } else if is_current {
+                    if self.is_in_doubt() {
+                        backoff.shorten_for_doubt();
+                    }
                     self.renew_at = now.saturating_add(backoff.pause());
                 }
                 self.rare().failure = Some(Failure { error: error.clone(), backoff });
@@ -494,11 +527,14 @@ impl LeaseState {
         };
         self.note_renewal(renewal, now);
         self.deadline = asked.min(self.kept_until);
-        if self.take_failure().is_some() {
+        let doubted_at = self.rare.as_mut().and_then(|rare| rare.doubted_at.take());
+        if self.take_failure().is_some() || doubted_at.is_some() {
             self.spread(now);
             // Free the memory, because an outage makes every lease allocate it.
             drop(self.rare.take_if(|rare| rare.extensions.is_empty()));
         }
+        // The doubt stays if this renewal was sent before it.
+        doubted_at.into_iter().for_each(|at| self.doubt(at, now));
         self.expire(now);
     }
 
@@ -523,7 +559,7 @@ impl LeaseState {
             // Stay due during the renewal, so that a keeper that stalls meanwhile counts as late.
             Phase::Held | Phase::LeftToJobs if self.renewing => end.min(now.saturating_add(STALL_TIMEOUT)),
             Phase::Held | Phase::LeftToJobs if self.has_pending_extension() => end.min(now),
-            Phase::Held | Phase::LeftToJobs if self.auto_renews => end.min(self.renew_at),
+            Phase::Held | Phase::LeftToJobs if self.has_planned_renewal() => end.min(self.renew_at),
             Phase::Held | Phase::LeftToJobs => end,
         })
     }

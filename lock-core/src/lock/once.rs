@@ -209,12 +209,12 @@ impl Once {
     ///
     /// If the future is dropped, the run may be recorded.
     pub async fn record(&self) -> Result<bool> {
-        self.record_within(Duration::ZERO).await
+        self.write(&self.record, Duration::ZERO).await
     }
 
-    /// Like [`record`](Once::record), but retries for `limit` if that is longer than
-    /// [`Options::unavailable_after`](crate::Options::unavailable_after). After a job, pass the
-    /// [`remaining`](LockGuard::remaining) time of its lock, because no other machine starts the job until then.
+    /// Like [`record`](Once::record), after the job. It retries for `limit` if that is longer than
+    /// [`Options::unavailable_after`](crate::Options::unavailable_after). Pass the
+    /// [`remaining`](LockGuard::remaining) time of the job's lock, because no other machine starts the job until then.
     ///
     /// # Errors
     ///
@@ -224,6 +224,10 @@ impl Once {
     ///
     /// As for [`record`](Once::record).
     pub async fn record_within(&self, limit: Duration) -> Result<bool> {
+        self.write(&Lock { is_after_work: true, ..self.record.clone() }, limit).await
+    }
+
+    async fn write(&self, record: &Lock, limit: Duration) -> Result<bool> {
         let start = Moment::now();
         let retry_for = || start.saturating_add(limit).remaining().max(self.driver().options.unavailable_after);
         let mut ties = None;
@@ -232,7 +236,7 @@ impl Once {
                 return Ok(false);
             }
             // Do not wait for this lock: a waiter would get it when another client's record expires.
-            if let Some(guard) = self.record_lock(retry_for()).try_acquire_with_retries(retry_for()).await? {
+            if let Some(guard) = self.record_lock(record, retry_for()).try_acquire_with_retries(retry_for()).await? {
                 break guard;
             }
             // Either another client was faster, or several clients have split the votes of Redlock's nodes.
@@ -253,9 +257,9 @@ impl Once {
 
     /// Returns the lock of the record. It is acquired, and then confirmed by a delayed release. Nothing renews it in
     /// between, so its lease must outlast the retries of both steps. Retries after `keep` are useless.
-    fn record_lock(&self, retry_for: Duration) -> Lock {
+    fn record_lock(&self, record: &Lock, retry_for: Duration) -> Lock {
         let ttl = retry_for.saturating_mul(2).min(self.keep).max(self.job.lease.ttl());
-        Lock { lease: Lease::fixed(ttl), ..self.record.clone() }
+        Lock { lease: Lease::fixed(ttl), ..record.clone() }
     }
 
     async fn read(&self, retry_for: Duration) -> Result<bool> {

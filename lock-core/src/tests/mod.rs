@@ -7,6 +7,7 @@ mod blocked_worker;
 mod blocking;
 mod cancel;
 mod delayed_release;
+mod doubt;
 mod election;
 mod fairness;
 mod follower;

@@ -6,8 +6,8 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 use crate::backend::{
-    Backend, Claim, ClaimId, Exclusion, Expiry, Fencing, Grant, Guarantees, Inspection, LossSignal, NodeFailure,
-    OwnerCheck, Renew, Renewal, Stop, Undone, WakeUp, async_trait,
+    Backend, Claim, ClaimId, DoubtSignal, Exclusion, Expiry, Fencing, Grant, Guarantees, Inspection, LossSignal,
+    NodeFailure, OwnerCheck, Renew, Renewal, Stop, Undone, WakeUp, async_trait,
 };
 use crate::{Advice, Effect, Error, ErrorKind, FencingToken, LockKey, Mode, Moment, Owner, Release, Remedy, Result};
 
@@ -40,6 +40,7 @@ struct StoreState {
     /// Whether a call of `guarantees` panics.
     guarantees_panic: bool,
     signal: Option<LossSignal>,
+    doubt: Option<DoubtSignal>,
     has_modes: bool,
     renews_alone: bool,
     /// The deadline of the first renewal of the last call.
@@ -129,6 +130,7 @@ impl Store {
             in_flight: HashMap::new(),
             guarantees_panic: false,
             signal: None,
+            doubt: None,
             has_modes: false,
             renews_alone: false,
             renewal_deadline: None,
@@ -168,6 +170,11 @@ impl Store {
     /// Adds this signal to every later grant.
     pub(crate) fn set_signal(&self, signal: &LossSignal) {
         self.state().signal = Some(signal.clone());
+    }
+
+    /// Adds this signal to every later grant.
+    pub(super) fn set_doubt_signal(&self, signal: &DoubtSignal) {
+        self.state().doubt = Some(signal.clone());
     }
 
     /// Sets the steps of the next calls of `operation`.
@@ -360,6 +367,7 @@ impl StoreState {
         entry.until = entry.until.max(until);
         let grant = Grant::new(claim.clone(), sent_at, ttl).with_fencing_token(FencingToken::new(entry.token));
         let grant = if self.renews_alone { grant.renewed_alone() } else { grant };
+        let grant = self.doubt.iter().fold(grant, Grant::with_doubt_signal);
         Some(match &self.signal {
             Some(signal) => grant.with_loss_signal(signal.clone()),
             None => grant,

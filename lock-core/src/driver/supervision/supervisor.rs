@@ -38,7 +38,7 @@ pub(crate) struct Supervisor {
     due: Option<Moment>,
     /// The runtimes of the [`Dependant`]s.
     dependants: Vec<Weak<Handle>>,
-    /// Whether the backend's grants have loss signals.
+    /// Whether the backend's grants have loss signals or doubt signals.
     pub(crate) listens: bool,
 }
 

@@ -180,6 +180,7 @@ impl Backend for SimulatedBackend {
             lease: Lease::default(),
             label: None,
             mode: Mode::Shared,
+            is_after_work: false,
             keeper_thread: false,
         };
         let answer = self.ask(Op::Inspect, &reader, None, Duration::ZERO).await?;
