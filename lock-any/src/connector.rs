@@ -37,7 +37,8 @@ impl Connector {
     #[must_use]
     pub fn new(url: impl Into<String>) -> Self {
         let connect = Duration::from_secs(10);
-        let limits = Limits { connect, is_connect_set: false, request: None, starts_quickly: false };
+        let limits =
+            Limits { connect, is_connect_set: false, request: None, starts_quickly: false, guards_locks: true };
         Self { url: url.into(), options: Options::default(), secrets: None, limits }
     }
 

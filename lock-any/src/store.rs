@@ -48,6 +48,8 @@ pub struct Limits {
     /// Whether the program takes one lock and ends. Then Redis gets no test lock and no batches, and `close` logs out
     /// of PostgreSQL.
     pub starts_quickly: bool,
+    /// Whether work will run under its locks. If not, a Redis is used although it has just started, or is nearly full.
+    pub guards_locks: bool,
 }
 
 /// The stores that this program was built for.

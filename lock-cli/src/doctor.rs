@@ -68,7 +68,7 @@ pub(crate) struct Options {
 }
 
 pub(crate) fn run(options: &Options) -> Result<u8, Failure> {
-    let mut store = options.store.read()?;
+    let mut store = options.store.read_to_operate()?;
     runtime::block_on(async {
         // The connection logs no warnings, because the report covers the settings of the servers.
         let connected = store.connect().with_subscriber(NoSubscriber::new()).await;

@@ -75,7 +75,7 @@ pub(crate) struct Options {
 }
 
 pub(crate) fn run(options: &Options) -> Result<u8, Failure> {
-    let mut store = options.store.read()?;
+    let mut store = options.store.read_to_operate()?;
     options.keys.iter().for_each(key::check);
     input::warn_of_extras("the prefix", options.prefix.as_deref().unwrap_or_default());
     let prefix = options.prefix.as_deref().or_else(|| options.all.then_some(""));

@@ -69,7 +69,7 @@ pub(crate) fn run(options: &Options) -> Result<u8, Failure> {
         Some(run) => format!("{run} is not recorded; `hasp status --all` lists the records"),
         None => format!("`{key}` was free already"),
     };
-    let mut store = options.store.read()?;
+    let mut store = options.store.read_to_operate()?;
     runtime::block_on(async {
         let backend = store.connect().await?;
         let mut shown = backend.inspect(key).await?;

@@ -19,6 +19,7 @@ mod listener;
 pub(crate) mod listing;
 mod liveness;
 mod options;
+pub(crate) mod risk;
 mod script;
 mod set_if_absent;
 mod sharding;
@@ -36,6 +37,7 @@ pub use self::channel::Channel;
 pub use self::identity::Identity;
 pub use self::listener::Listener;
 pub use self::options::ConnectionOptions;
+pub use self::risk::Risk;
 pub(crate) use self::script::Calls;
 #[cfg_attr(not(feature = "lab"), allow(unreachable_pub, reason = "only the hooks export it"))]
 pub use self::script::Shortcut;
@@ -85,9 +87,15 @@ use crate::error::Failure;
 /// # What it checks
 ///
 /// If the user may run `INFO`, every constructor checks that the server is Redis 6.0 or newer, and neither Garnet nor
-/// Kvrocks. It logs a warning (with `tracing`) if the server's `maxmemory-policy` may evict locks. Without `INFO`,
-/// Garnet is still refused, except over a pool or a manager. The constructor of the strategy tests the user's
-/// permissions. [`ConnectionOptions::quick_start`] makes fewer checks.
+/// Kvrocks. If the server's `maxmemory-policy` may evict locks, it logs a warning (with `tracing`), and refuses the
+/// server if that is nearly full. Without `INFO`, Garnet is still refused, except over a pool or a manager. The
+/// constructor of the strategy tests the user's permissions. [`ConnectionOptions::quick_start`] makes fewer checks.
+///
+/// # When the server loses its data
+///
+/// This applies to the first three rows. A holder confirms its locks as soon as its connection ends, or the server
+/// announces a flush. After a restart, a flush or a failover, new grants wait for the *lock delay* of two to three
+/// seconds, so that former holders can stop. So does the constructor of a strategy. [`Risk::DataLoss`] skips that wait.
 ///
 /// # When the server becomes a replica
 ///

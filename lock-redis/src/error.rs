@@ -47,6 +47,8 @@ pub(crate) enum Cause {
     Master(String),
     /// The server has served the request, but is no master; the text is its role.
     Role(String),
+    /// The server is about to evict keys; the text has its policy, and how full it is.
+    Eviction(String),
     /// The program's credentials provider returned none, or the server refused them; the text says which.
     Credentials(String),
     /// The key changed between WATCH and EXEC, this many times. It has not been deleted.
@@ -196,7 +198,8 @@ impl Failure {
 
     /// Whether the cause may go away by itself: an outage, a full memory, or a disk that accepts no writes.
     pub(crate) fn is_temporary(&self) -> bool {
-        self.is_server_code("OOM") || self.is_server_code("MISCONF") || self.kind() == ErrorKind::Unavailable
+        let is_full = self.is_server_code("OOM") || matches!(self.cause, Cause::Eviction(_));
+        is_full || self.is_server_code("MISCONF") || self.kind() == ErrorKind::Unavailable
     }
 
     /// What went wrong and where, without the advice.
@@ -348,6 +351,13 @@ impl Cause {
                 Effect::Unknown,
                 format!("{server} has the role `{role}`, and only a master may grant locks"),
                 REPLICA_ADVICE,
+            ),
+            Self::Eviction(state) => Diagnosis::new(
+                ErrorKind::Rejected,
+                Effect::None,
+                format!("{server} may evict held locks ({state})"),
+                "set maxmemory-policy to noeviction, give the server more memory, or use another one; to accept that a \
+                 lock can have two holders, add ?accept=evictions to the URL",
             ),
             Self::Credentials(message) => Diagnosis::outage(
                 Effect::None,

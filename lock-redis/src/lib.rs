@@ -30,7 +30,7 @@ mod wire;
 
 pub use connection::credentials::Credentials;
 pub use connection::{
-    Call, Channel, Connection, ConnectionOptions, Digits, Identity, Listener, Script, SetIfAbsent, Ttl,
+    Call, Channel, Connection, ConnectionOptions, Digits, Identity, Listener, Risk, Script, SetIfAbsent, Ttl,
 };
 /// The crate of the pool that [`Connection::from_pool`] and [`Connection::with_pool`] take.
 #[cfg(feature = "deadpool")]
@@ -41,6 +41,8 @@ pub use redis;
 pub use strategy::REPLICA_LUA;
 pub use strategy::fair::Fair;
 pub use strategy::keys::key_beside;
+#[doc(hidden)]
+pub use strategy::lock_delay::wait_out_lock_delay;
 pub use strategy::queue::options::FairOptions;
 pub use strategy::reentrant::Reentrant;
 pub use strategy::reentrant::options::ReentrantOptions;

@@ -1,5 +1,5 @@
 //! The strategies, and what they share: the names of keys, the renewal, the queue with its holds, the wait for
-//! replicas, the ledger for failovers and the test lock.
+//! replicas, the ledger for failovers, the lock delay and the test lock.
 //!
 //! The client prepends to each script the files with the functions that it calls: `mint.lua`, `fence.lua`,
 //! `replica.lua` and `force.lua`. To name a refused key in an error, it reads the script's line `… = unpack(KEYS)`.
@@ -14,6 +14,7 @@ mod fence;
 mod force;
 pub(crate) mod keys;
 mod ledger;
+pub(crate) mod lock_delay;
 mod probe;
 pub(crate) mod queue;
 pub(crate) mod reentrant;

@@ -133,7 +133,7 @@ async fn fair(connection: Connection) -> Result<Arc<dyn Backend>> {
 }
 
 fn options() -> ConnectionOptions {
-    ConnectionOptions::new().with_request_limit(REQUEST_LIMIT)
+    ConnectionOptions::new().with_accepted(lock_redis::Risk::DataLoss).with_request_limit(REQUEST_LIMIT)
 }
 
 async fn open(url: &str) -> Result<Connection> {

@@ -29,6 +29,7 @@ use std::time::Duration;
 use lock_core::backend::{Claim, Grant, Renew, Renewal, Undone, drift};
 use lock_core::{Effect, Error, ErrorKind, Moment, Release, Result};
 use lock_redis::Ttl;
+use tokio::time::sleep;
 
 use crate::ask::{self, SharedRound, Tally};
 use crate::batch::{Batch, Item};
@@ -106,13 +107,21 @@ impl Algorithm {
 
         // Step 2: ask all nodes at the same time.
         let refusals = Arc::new(RefusalLog::default());
-        let ballot = Arc::new(Ballot::new(entry, round_number, ttl));
+        let mut ballot = Ballot::new(entry, round_number, ttl);
+        ballot.is_after_work = claim.is_after_work;
+        let ballot = Arc::new(ballot);
         let mut calls = nodes.calls(|nodes, at| {
             let ballot = Arc::clone(&ballot);
             let refusals = Arc::clone(&refusals);
             async move {
                 match nodes[at].acquire(&ballot).await? {
-                    Ok(reading) => Ok(Some(reading)),
+                    Ok(reading) => {
+                        // A node that has just lost its data votes late, so that the others decide if they can.
+                        if let Some(end) = reading.delay_end {
+                            Box::pin(sleep(end.min(sent_at.saturating_add(node_timeout / 2)).remaining())).await;
+                        }
+                        Ok(Some(reading))
+                    }
                     Err(refusal) => {
                         refusals.add(at, refusal);
                         Ok(None)
@@ -128,8 +137,10 @@ impl Algorithm {
         let outcome = match tally.verdict {
             Verdict::Won => {
                 // Step 4: `Locks` counts the holder's deadline from `sent_at`, and subtracts the drift.
-                let won = WonRound::new(round_number, round.clone());
+                let delay_end = tally.yes.iter().filter_map(|reading| reading.delay_end).max();
+                let won = WonRound::new(round_number, round.clone(), delay_end);
                 let grant = Grant::new(claim.clone(), sent_at, ttl.given).with_state(Arc::<WonRound>::clone(&won));
+                let grant = grant.with_doubt_signal(&nodes.doubt);
                 let grant = if settings.fenced {
                     // If the earlier lease has ended meanwhile, another claim may have held the lock.
                     let is_still_held =

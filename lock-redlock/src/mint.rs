@@ -1,5 +1,7 @@
 //! Computes the fencing token of a grant. No I/O and no clock.
 
+use lock_core::Moment;
+
 /// The fence and the clock of a node, read in the same atomic step as its vote.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Reading {
@@ -7,6 +9,8 @@ pub(crate) struct Reading {
     pub(crate) last: u64,
     /// The node's clock, in microseconds since 1970.
     pub(crate) time: u64,
+    /// The end of the node's lock delay, if it has just lost its data.
+    pub(crate) delay_end: Option<Moment>,
 }
 
 /// The token to store, from the readings of a majority: greater than every last token, and not below any of the clocks.

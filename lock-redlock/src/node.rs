@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::join3;
+use lock_core::backend::DoubtSignal;
 use lock_core::{Effect, Error, ErrorKind, FencingToken, Moment, Release, Result};
 use lock_redis::{Call, Channel, Connection, ConnectionOptions, Identity, Listener, Script, SetIfAbsent, Ttl};
 use tokio::time::timeout;
@@ -31,6 +32,8 @@ pub(crate) struct Node {
     /// Set when all permissions have been checked.
     capabilities: OnceLock<Capabilities>,
     server_map: Arc<ServerMap>,
+    /// The signal that all nodes share.
+    doubt: DoubtSignal,
     /// The node's index in the list of nodes.
     index: usize,
     pub(crate) latency: Latency,
@@ -58,13 +61,15 @@ pub(crate) struct Ballot {
     pub(crate) ttl: Ttl,
     /// The request for a vote without a fence.
     set: Option<SetIfAbsent>,
+    /// Whether a node votes although it is about to evict keys.
+    pub(crate) is_after_work: bool,
 }
 
 impl Ballot {
     pub(crate) fn new(entry: &Arc<Entry>, round: u64, ttl: &Ttl) -> Self {
         let round = round.to_string();
         let set = entry.names.fence.is_none().then(|| SetIfAbsent::new(&entry.names.lock, &entry.value(&round), ttl));
-        Self { entry: Arc::clone(entry), round, ttl: ttl.clone(), set }
+        Self { entry: Arc::clone(entry), round, ttl: ttl.clone(), set, is_after_work: false }
     }
 }
 
@@ -128,7 +133,8 @@ pub(crate) enum Waiters {
 }
 
 impl Node {
-    pub(crate) fn at(url: &str, options: ConnectionOptions) -> Result<Self> {
+    pub(crate) fn at(url: &str, mut options: ConnectionOptions) -> Result<Self> {
+        options.marker = "hasp-redlock-fence:data-loss";
         Ok(Self::new(Connection::server_at(url)?, Source::At(url.to_owned(), options)))
     }
 
@@ -147,21 +153,27 @@ impl Node {
             opening,
             capabilities,
             server_map: Arc::default(),
+            doubt: DoubtSignal::new(),
             index: 0,
             latency: Latency::new(),
         }
     }
 
-    pub(crate) fn with_server_map(self, server_map: &Arc<ServerMap>, index: usize) -> Self {
-        Self { server_map: Arc::clone(server_map), index, ..self }
+    /// Makes this the node with `index` among those that share `server_map` and `doubt`.
+    pub(crate) fn among(self, server_map: &Arc<ServerMap>, doubt: &DoubtSignal, index: usize) -> Self {
+        Self { server_map: Arc::clone(server_map), doubt: doubt.clone(), index, ..self }
     }
 
     pub(crate) fn speed(&self) -> Speed {
-        let connection = match &self.source {
+        self.latency.speed(self.known_connection().and_then(Connection::grown_request_limit))
+    }
+
+    /// The connection, unless it has never been opened.
+    fn known_connection(&self) -> Option<&Connection> {
+        match &self.source {
             Source::Given(connection) => Some(connection),
             Source::At(..) => self.opened.get(),
-        };
-        self.latency.speed(connection.and_then(Connection::grown_request_limit))
+        }
     }
 
     /// Connects if necessary. Fails if another node is connected to the same server, which would then have two votes.
@@ -183,6 +195,7 @@ impl Node {
         };
         if self.capabilities.get().is_none() {
             let capabilities = Box::pin(check_permissions(connection, &self.server_map.prefix)).await?;
+            connection.doubt_signal().into_iter().for_each(|signal| self.doubt.follow(signal));
             self.capabilities.get_or_init(|| capabilities);
         }
         let identity = connection.identity().await?;
@@ -274,10 +287,15 @@ impl Node {
             // Boxed, to keep the future of a plain vote small.
             _ => Box::pin(self.vote_by_script(connection, ballot)).await?,
         };
-        if vote.is_ok() {
-            self.check_same(connection, &asked).await?;
-        }
-        Ok(vote)
+        let Ok(reading) = vote else { return Ok(vote) };
+        self.check_same(connection, &asked).await?;
+        let delay_end = match connection.lock_delay(&ballot.entry.names.lock).await {
+            Ok(delay_end) => delay_end,
+            Err(_) if ballot.is_after_work => None,
+            // The round undoes the vote of a node that may evict it.
+            Err(refusal) => return Err(refusal.with_effect(Effect::Unknown)),
+        };
+        Ok(Ok(Reading { delay_end, ..reading }))
     }
 
     async fn vote_by_script(&self, connection: &Connection, ballot: &Ballot) -> Result<Vote> {
@@ -441,11 +459,7 @@ impl Node {
     /// Subscribes a waiter to the releases on this node. Returns `None` if the node has not been reached yet, or does
     /// not wake its waiters.
     pub(crate) fn listen(&self, channel: &str) -> Option<Listener> {
-        let connection = match &self.source {
-            Source::Given(connection) => connection,
-            Source::At(..) => self.opened.get()?,
-        };
-        connection.subscribe(channel).filter(|_| self.pushes())
+        self.known_connection()?.subscribe(channel).filter(|_| self.pushes())
     }
 
     /// Reads the lock. Returns `None` if it is free on this node.

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
 use futures_util::{FutureExt, StreamExt};
-use lock_core::backend::WakeUp;
+use lock_core::backend::{DoubtSignal, WakeUp};
 use lock_core::cli::NO_DANGER;
 use lock_core::{Effect, Moment, Result};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use crate::ask::{self, Calls, SharedRound, Tally};
 use crate::entry::Entry;
@@ -30,14 +30,16 @@ pub(crate) struct Nodes {
     /// votes of a newer one alone.
     rounds: Arc<AtomicU64>,
     pub(crate) stragglers: Stragglers,
+    /// Raised when any node may have lost its votes.
+    pub(crate) doubt: DoubtSignal,
 }
 
 impl Nodes {
     pub(crate) fn new(nodes: Vec<Node>, prefix: &str) -> Self {
         let server_map = ServerMap::new(prefix);
-        let nodes =
-            nodes.into_iter().enumerate().map(|(index, node)| node.with_server_map(&server_map, index)).collect();
-        Self { nodes, rounds: Arc::default(), stragglers: Stragglers::default() }
+        let doubt = DoubtSignal::new();
+        let nodes = nodes.into_iter().enumerate().map(|(index, node)| node.among(&server_map, &doubt, index)).collect();
+        Self { nodes, rounds: Arc::default(), stragglers: Stragglers::default(), doubt }
     }
 
     pub(crate) fn next_round(&self) -> u64 {
@@ -186,19 +188,22 @@ impl Nodes {
         if pushing >= majority(self.len()) { WakeUp::Push } else { WakeUp::Poll }
     }
 
-    /// Fails if no majority can be reached, or if any node fails with a permanent error.
-    pub(crate) async fn check(&self, request_limit: Duration) -> Result<()> {
+    /// Fails if no majority can be reached, or if any node fails with a permanent error. Then it waits until the lock
+    /// delay is over on a majority, for keys that begin with `prefix`.
+    pub(crate) async fn check(&self, request_limit: Duration, prefix: &str) -> Result<()> {
         let logins = self.log_in(request_limit).await;
         // Boxed, because otherwise the type of the caller's future is too large for the compiler.
         let checks = self.iter().zip(logins).map(|(node, login)| {
             async move {
                 login?;
-                node.connection().await
+                node.connection().await?.lock_delay(prefix).await
             }
             .boxed()
         });
         let tried = join_all(checks.collect::<Vec<_>>()).await;
         let mut failures = Vec::new();
+        let mut delay_ends: Vec<_> = tried.iter().flatten().copied().collect();
+        delay_ends.sort_unstable();
         for (node, tried) in tried.into_iter().enumerate() {
             let Err(error) = tried else { continue };
             if !error.is_temporary() {
@@ -207,16 +212,19 @@ impl Nodes {
             tracing::warn!(
                 name: NO_DANGER,
                 %error,
-                "a Redlock node is down; it is connected on first use after it is back"
+                "a Redlock node is down or full; it is connected on first use after it is back"
             );
             failures.push((node, error));
         }
-        let connected = self.len() - failures.len();
-        if connected >= majority(self.len()) {
+        if let Some(delay_end) = delay_ends.get(majority(self.len()) - 1) {
+            if let Some(end) = delay_end {
+                tracing::debug!("the nodes have just started or lost their data; waiting for former holders to stop");
+                sleep(end.remaining()).await;
+            }
             return Ok(());
         }
         let verdict = Verdict::Failed;
-        let yes = vec![(); connected];
+        let yes = vec![(); delay_ends.len()];
         let silent = Vec::new();
         let tally = Tally { verdict, yes, no: 0, failures, silent };
         Err(explain(&tally, self, request_limit, "redlock", "connect").with_effect(Effect::None))

@@ -20,6 +20,7 @@ use crate::reply::NodeView;
 use crate::round::{NO_DEADLINE, Verdict, majority};
 use crate::settings::Settings;
 use crate::waiter::Waiter;
+use crate::won_round::WonRound;
 use crate::{RedlockOptions, force, merge};
 
 /// A lock on a majority of independent Redis nodes: the algorithm of redis.io's "Distributed Locks with Redis".
@@ -65,13 +66,15 @@ use crate::{RedlockOptions, force, merge};
 /// On each node, the key `<prefix><name>` contains `<claim in hex>:<round>[:label]` and lives as long as the lease.
 /// With fencing, the key `hasp-redlock-fence:{<prefix><name>}` contains the last token and the claim that minted it. It
 /// outlives the lock by a day ([`fence_outlives`](field@RedlockOptions::fence_outlives)). Waiters subscribe to the
-/// channel `hasp-redlock-released:{<prefix><name>}`.
+/// channel `hasp-redlock-released:{<prefix><name>}`. The key `hasp-redlock-fence:data-loss` tells new clients of a
+/// flush.
 ///
 /// An ACL user needs `~<prefix>* ~hasp-redlock-fence:* resetchannels &hasp-redlock-released:*` and these commands:
 ///
 /// - always: EVALSHA, EVAL, GET, SET, DEL, PTTL, PEXPIRE, TIME and INFO
 /// - to wake waiters: PUBLISH, SUBSCRIBE, UNSUBSCRIBE, PING and PUBSUB
 /// - to list: SCAN
+/// - to notice a flush at once: CLIENT
 ///
 /// Waiters poll unless the user has the permissions to wake them on a majority of the nodes. The [`Guarantees`] say so.
 #[derive(Debug)]
@@ -196,7 +199,7 @@ impl Redlock {
     async fn connect_nodes(nodes: Vec<Node>, options: RedlockOptions) -> Result<Self> {
         let redlock = Self::from_nodes(nodes, options)?;
         let Algorithm { nodes, settings, .. } = &redlock.algorithm;
-        nodes.check(settings.options.connection.request_limit).await?;
+        nodes.check(settings.options.connection.request_limit, &settings.options.prefix).await?;
         Ok(redlock)
     }
 
@@ -207,6 +210,14 @@ impl Redlock {
         }
         let nodes = Nodes::new(nodes, &options.prefix);
         Ok(Self { algorithm: Algorithm::new(nodes, Settings { options, fenced: false }) })
+    }
+
+    /// Returns the grant when it may be used. Only a waiter has a `stop`.
+    async fn after_lock_delay(&self, grant: Grant, stop: Option<&Stop>) -> Result<Option<Grant>> {
+        match WonRound::of(&grant).and_then(|won| won.delay_end) {
+            Some(end) => lock_redis::wait_out_lock_delay(self, grant, end, stop).await,
+            None => Ok(Some(grant)),
+        }
     }
 
     /// Reads a lock on all nodes that answer.
@@ -286,7 +297,7 @@ impl Backend for Redlock {
         let ttl = self.algorithm.settings.ttl(claim.lease.ttl(), "acquire", &claim.key)?;
         let entry = self.algorithm.settings.entry(claim, "acquire")?;
         match self.algorithm.acquire(claim, &ttl, &entry, Caller::Newcomer).await? {
-            Outcome::Granted(grant) => Ok(Some(grant)),
+            Outcome::Granted(grant) => self.after_lock_delay(grant, None).await,
             Outcome::Refused(_) => Ok(None),
         }
     }
@@ -298,13 +309,14 @@ impl Backend for Redlock {
             Refusals { waiters, ..Refusals::default() }
         } else {
             match self.algorithm.acquire(claim, &ttl, &entry, Caller::Newcomer).await? {
-                Outcome::Granted(grant) => return Ok(Some(grant)),
+                Outcome::Granted(grant) => return self.after_lock_delay(grant, Some(stop)).await,
                 Outcome::Refused(refusals) => refusals,
             }
         };
         let waiter = Waiter { algorithm: &self.algorithm, claim, ttl: &ttl, entry: &entry, stop };
         // Boxed, so that the future of a waiter does not enlarge that of an acquisition that need not wait.
-        Box::pin(waiter.wait(refusals)).await
+        let Some(grant) = Box::pin(waiter.wait(refusals)).await? else { return Ok(None) };
+        self.after_lock_delay(grant, Some(stop)).await
     }
 
     async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {

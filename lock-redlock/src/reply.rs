@@ -57,7 +57,7 @@ pub(crate) fn parse_vote(numbers: &[u64], held: Option<&[u8]>) -> Option<Vote> {
         ([VOTED], None) => Some(Ok(Reading::default())),
         (&[VOTED, last, seconds, micros], None) => {
             let time = seconds.checked_mul(1_000_000)?.checked_add(micros)?;
-            Some(Ok(Reading { last, time }))
+            Some(Ok(Reading { last, time, delay_end: None }))
         }
         _ => None,
     }

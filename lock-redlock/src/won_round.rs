@@ -14,12 +14,14 @@ use crate::votes::Votes;
 pub(crate) struct WonRound {
     pub(crate) number: u64,
     pub(crate) round: SharedRound,
+    /// The end of the lock delay, if the majority includes a node that has just lost its data.
+    pub(crate) delay_end: Option<Moment>,
     votes: Mutex<Votes>,
 }
 
 impl WonRound {
-    pub(crate) fn new(number: u64, round: SharedRound) -> Arc<Self> {
-        Arc::new(Self { number, round, votes: Mutex::new(Votes::new(number)) })
+    pub(crate) fn new(number: u64, round: SharedRound, delay_end: Option<Moment>) -> Arc<Self> {
+        Arc::new(Self { number, round, delay_end, votes: Mutex::new(Votes::new(number)) })
     }
 
     pub(crate) fn of(grant: &Grant) -> Option<Arc<Self>> {

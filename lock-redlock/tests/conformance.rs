@@ -25,7 +25,8 @@ fn main() {
 }
 
 async fn redlock(urls: Vec<String>) -> Result<Redlock> {
-    let connection = ConnectionOptions::new().with_request_limit(REQUEST_LIMIT);
+    let connection =
+        ConnectionOptions::new().with_accepted(lock_redis::Risk::DataLoss).with_request_limit(REQUEST_LIMIT);
     let options = RedlockOptions::new().with_node_limit(REQUEST_LIMIT).with_connection(connection);
     Redlock::connect_with(urls, options).await
 }

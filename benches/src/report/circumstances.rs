@@ -17,12 +17,13 @@ pub(crate) struct Circumstance {
 }
 
 /// A fault, the scenario that plays it with a remedy, and the remedy.
-const REMEDIES: [(&str, &str, &str); 8] = [
+const REMEDIES: [(&str, &str, &str); 9] = [
     ("S07", "S07+f", "the resource checks fencing tokens"),
     ("S46", "S46+f", "the resource checks fencing tokens, and a write is late"),
     ("S56", "S56+f", "the resource checks fencing tokens, and the store ends a session early"),
     ("S15", "S15+f", "the resource checks fencing tokens, and a server's clock jumps"),
     ("S33", "S34a", "every replica confirms an acquire"),
+    ("S36", "S36reach", "the holder can reach a server that has restarted"),
     ("S36", "S38", "a node that lost its data stays down for the longest ttl"),
     ("S37", "S37always", "Redis writes each command to the disk (appendfsync always)"),
     ("S39", "S26a", "a full Redis refuses writes instead of evicting locks (noeviction)"),

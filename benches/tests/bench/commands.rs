@@ -278,7 +278,7 @@ fn a_time_line_shows_the_events_in_their_order() {
         ),
         ("S36", "redlock", &["-> SET hasp:LOCK", "<- OK (SET)", "store 1 -- is restarted", "!! holds the lock"]),
         ("S06", "redis-token", &["-- the network holds", "-- the network releases", "holds the lock for"]),
-        ("S40", "redis-reentrant", &["holds the lock", "FLUSHALL", "but A holds it too"]),
+        ("S40", "redis-reentrant", &["holds the lock", "DEL", "but A holds it too"]),
         ("S56", "etcd", &["the conditions hold", "revokes", "!! writes"]),
         ("S52", "zookeeper", &["error: NoNode (create2)", "-- is killed", "push: notification"]),
     ] {

@@ -79,6 +79,8 @@ fn same_cells(command: &str, strategy: &str, store: &str, faults: usize) -> Run 
     let ours = row(&json, strategy, "scenario").into_iter().zip(row(&json, strategy, "observed"));
     let of_driver = |(id, observed): (Value, Value)| match id.as_str().unwrap() {
         "S59" => "holds".into(),
+        // The driver calls the backend itself, and only `Locks` confirms a lock.
+        "S36reach" | "S40flush" if observed == "holds" => "unsafe".into(),
         "S12" if ["etcd", "zookeeper"].contains(&store) => "not_played".into(),
         // This driver waits for a new session until its long request timeout.
         "S68" if store == "zookeeper" => "not_played".into(),

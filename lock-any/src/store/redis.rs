@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use lock_core::backend::Backend;
 use lock_core::{Lease, Result, Secrets};
-use lock_redis::{Connection, Fair, FairOptions, Reentrant, ReentrantOptions, Token, TokenOptions};
+use lock_redis::{Connection, Fair, FairOptions, Reentrant, ReentrantOptions, Risk, Token, TokenOptions};
 
 pub use self::access::Access;
 use crate::store::Limits;
@@ -15,7 +15,7 @@ use crate::store::tls::Files;
 use crate::store::url::{SENTINEL_PASSWORD, SENTINEL_USER, Scheme, Url};
 
 const PARAMETERS: &str =
-    "db, strategy, prefix, retention, batches, min-replicas, replica-timeout, sslrootcert, sslcert, sslkey";
+    "db, strategy, prefix, retention, batches, accept, min-replicas, replica-timeout, sslrootcert, sslcert, sslkey";
 
 /// The default of `replica-timeout`. Redisson waits as long.
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(1);
@@ -67,7 +67,8 @@ impl Redis {
         }
         let strategy = strategy.with_replicas_of(&mut url)?;
         let batches = take_batches(&mut url)?;
-        let access = Access::read(Files::take(&mut url), url.is_tls, batches, limits)?;
+        let accepted = take_accepted(&mut url)?;
+        let access = Access::read(Files::take(&mut url), url.is_tls, batches, accepted, limits)?;
         Ok(Self { secrets: access.secrets(&url), server: Server::read(url)?, access, strategy })
     }
 
@@ -219,6 +220,11 @@ pub(super) fn take_batches(url: &mut Url) -> Result<bool, String> {
             Err(message.to_owned())
         }
     }
+}
+
+/// Removes the parameter `accept`, and returns the risks that it names.
+pub(super) fn take_accepted(url: &mut Url) -> Result<Vec<Risk>, String> {
+    url.take("accept").map_or_else(|| Ok(Vec::new()), |names| Risk::parse_list(&names))
 }
 
 /// Removes the parameter `db`, and returns the database that it or `path` names. Empty if neither does.

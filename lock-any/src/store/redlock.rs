@@ -38,13 +38,15 @@ impl Redlock {
                 options = options.with_prefix(prefix);
             }
         }
-        let access = Access::read(files, nodes.iter().any(|node| node.is_tls), batches, limits)?;
+        let accepted = nodes.iter_mut().map(redis::take_accepted).collect::<Result<Vec<_>, _>>()?.concat();
+        let access = Access::read(files, nodes.iter().any(|node| node.is_tls), batches, accepted, limits)?;
         options.connection = access.options();
         for (at, node) in nodes.iter().enumerate() {
             options = options.with_node_secrets(at, access.secrets(node));
         }
         options.node_limit = limits.request;
-        let known = "db, and after the last node strategy, prefix, retention, batches, sslrootcert, sslcert, sslkey";
+        let known =
+            "db, and after the last node strategy, prefix, retention, batches, accept, sslrootcert, sslcert, sslkey";
         let servers = nodes.iter().map(|node| redis::server(node.clone(), known)).collect::<Result<_, _>>()?;
         warn_of_parameters_for_one_node(&nodes);
         Ok(Self { nodes: servers, access, is_fenced, options })

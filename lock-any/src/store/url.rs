@@ -71,7 +71,7 @@ impl Url {
     pub fn parse_list(text: &str) -> Result<(Vec<Self>, bool), String> {
         match input::clean_start(text).split_once(':') {
             Some((name, nodes)) if name.eq_ignore_ascii_case("redlock") => {
-                Ok((nodes.split(',').map(Self::parse).collect::<Result<_, _>>()?, true))
+                Ok((split_nodes(nodes).into_iter().map(Self::parse).collect::<Result<_, _>>()?, true))
             }
             _ => Ok((vec![Self::parse(text)?], false)),
         }
@@ -406,6 +406,23 @@ impl Url {
         }
         text
     }
+}
+
+/// Splits the nodes of a Redlock at their commas. A comma in the value of `accept` separates risks instead.
+fn split_nodes(mut text: &str) -> Vec<&str> {
+    let mut nodes = Vec::new();
+    loop {
+        let ends_node = |at: &usize| {
+            let parameter = text[..*at].rsplit(['?', '&']).next().unwrap_or_default();
+            let next = text[at + 1..].split([',', '&']).next().unwrap_or_default();
+            !parameter.to_ascii_lowercase().starts_with("accept=") || next.contains(':')
+        };
+        let Some(end) = text.match_indices(',').map(|(at, _)| at).find(ends_node) else { break };
+        nodes.push(&text[..end]);
+        text = &text[end + 1..];
+    }
+    nodes.push(text);
+    nodes
 }
 
 fn refuse<T>(message: &str) -> Result<T, String> {

@@ -82,7 +82,10 @@ impl Store for Redis {
 
     async fn connect(&self, client: &Client, timeouts: Timeouts) -> Result<Arc<dyn Backend>> {
         let urls = Vec::from_iter(client.proxies.iter().map(|proxy| format!("redis://{}", proxy.addr())));
-        let options = ConnectionOptions::new().with_connect_limit(timeouts.connect).with_secrets(client.secrets());
+        let options = ConnectionOptions::new()
+            .with_accepted(lock_redis::Risk::DataLoss)
+            .with_connect_limit(timeouts.connect)
+            .with_secrets(client.secrets());
         let options = timeouts.limited(options, ConnectionOptions::with_request_limit);
         let announced = self.nodes().into_iter().map(RedisServer::port);
         let ports: HashMap<_, _> = announced.zip(client.proxies.iter().map(|proxy| proxy.addr().port())).collect();

@@ -52,6 +52,9 @@ rediss://, rediss-cluster://, rediss-sentinel://, etcds:// and zookeepers:// use
 With ?min-replicas=1, a lock on Redis counts only when a replica has it, which may take ?replica-timeout=1s. On etcd, \
 ?cluster-id=ID refuses any other cluster.
 
+New locks wait up to 3s after a Redis has started, was flushed or has failed over, so that former holders can stop. \
+A Redis that is about to evict keys is refused. ?accept=data-loss and ?accept=evictions accept these risks instead.
+
 In PostgreSQL, locks are rows of a table, which `hasp migrate` creates. ?prefix=jobs changes its name to \
 jobs_lease, and ?schema=NAME its schema. Add ?pooler=true if PgBouncer is in front of the server.
 
@@ -91,6 +94,18 @@ pub(crate) struct StoreOptions {
 impl StoreOptions {
     /// Reads the URL and the credentials. No I/O, except for the files with a password or certificates.
     pub(crate) fn read(&self) -> Result<Store, Failure> {
+        let guards_locks = true;
+        self.read_with(guards_locks)
+    }
+
+    /// Like [`read`](Self::read), for a command that runs no work under a lock. An operator needs it most on a server
+    /// that is in trouble.
+    pub(crate) fn read_to_operate(&self) -> Result<Store, Failure> {
+        let guards_locks = false;
+        self.read_with(guards_locks)
+    }
+
+    fn read_with(&self, guards_locks: bool) -> Result<Store, Failure> {
         let Some(text) = self.url.as_deref().filter(|text| !input::clean(text).is_empty()) else {
             return Err(Failure::usage(format!(
                 "there is no store; set {STORE} or --store, such as --store redis://127.0.0.1, or --store local:/PATH \
@@ -112,7 +127,7 @@ impl StoreOptions {
         }
         let request = self.request_limit.filter(|limit| !limit.is_zero());
         let ConnectTimeout { limit: connect, is_set: is_connect_set } = self.connect_limit;
-        let limits = Limits { connect, is_connect_set, request, starts_quickly: true };
+        let limits = Limits { connect, is_connect_set, request, starts_quickly: true, guards_locks };
         let store = Store::new(urls, is_redlock, limits, sources)?;
         MIGRATE_COMMAND.get_or_init(|| self.migrate_command(&store));
         Ok(store)

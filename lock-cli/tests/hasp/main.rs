@@ -10,6 +10,7 @@ mod background;
 mod certificates;
 mod command_line;
 mod consensus_access;
+mod data_loss;
 mod doctor;
 mod doctor_consensus;
 mod doctor_logins;

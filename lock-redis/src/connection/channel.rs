@@ -64,8 +64,11 @@ impl Channel {
     async fn probe_on(connection: &Connection, sample: &str, backend: &str) -> Result<Self> {
         connection.transport().open_pubsub().await.map_err(|failure| explain(&failure.at_start(), backend, CONNECT))?;
         let permissions = if connection.checks_later() {
-            let (checked, permissions) =
-                join(connection.transport().check_server(), permissions(connection, sample, backend)).await;
+            let (checked, permissions) = join(
+                connection.transport().check_server(connection.options()),
+                permissions(connection, sample, backend),
+            )
+            .await;
             checked.and(permissions)?
         } else {
             permissions(connection, sample, backend).await?

@@ -12,14 +12,18 @@ use crate::wire::url;
 
 pub(crate) fn clients_of<U: AsRef<str>>(
     urls: impl IntoIterator<Item = U>,
-    options: &ConnectionOptions,
+    options: &mut ConnectionOptions,
 ) -> Result<Vec<Client>> {
     urls.into_iter().map(|url| client_of(url.as_ref(), options)).collect()
 }
 
-#[cfg_attr(not(feature = "tls-no-provider"), expect(unused_variables, reason = "only the certificates matter"))]
-pub(crate) fn client_of(url: &str, options: &ConnectionOptions) -> Result<Client> {
-    let client = url::client(url);
+/// Also adds to `options` what the URL sets.
+pub(crate) fn client_of(url: &str, options: &mut ConnectionOptions) -> Result<Client> {
+    options.is_for_urls = true;
+    let client = url::client(url).and_then(|client| {
+        options.accepted.extend(url::accepted(url)?);
+        Ok(client)
+    });
     #[cfg(feature = "tls-no-provider")]
     let client = client.and_then(|client| with_certificates(client, options));
     client.map_err(|failure| explain(&failure, "redis", CONNECT))
@@ -41,19 +45,21 @@ fn with_certificates(client: Client, options: &ConnectionOptions) -> Result<Clie
 }
 
 /// Sets RESP3, which pushes need; TCP_NODELAY, because requests are small; and keep-alive, so that the kernel detects a
-/// dead server.
+/// dead server. A machine that has crashed closes no connection, but resets it at the first probe after its restart.
+/// Holders must learn of that within the lock delay, so the probes are frequent.
 pub(crate) fn with_settings(info: &ConnectionInfo) -> ConnectionInfo {
-    const PROBE_AFTER: Duration = Duration::from_secs(10);
+    const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+    const PROBES: u32 = 20;
 
     let redis = info.redis_settings().clone().set_protocol(ProtocolVersion::RESP3);
     let mut tcp = info.tcp_settings().clone().set_nodelay(true);
     if tcp.keepalive().is_none() {
-        tcp = tcp.set_keepalive(TcpKeepalive::new().with_time(PROBE_AFTER).with_interval(PROBE_AFTER / 2));
+        let keepalive = TcpKeepalive::new().with_time(PROBE_INTERVAL).with_interval(PROBE_INTERVAL);
+        tcp = tcp.set_keepalive(keepalive.with_retries(PROBES));
     }
     #[cfg(any(target_os = "android", target_os = "fuchsia", target_os = "linux"))]
     if tcp.user_timeout().is_none() {
-        const GIVE_UP_AFTER: Duration = Duration::from_secs(20);
-        tcp = tcp.set_user_timeout(GIVE_UP_AFTER);
+        tcp = tcp.set_user_timeout(PROBE_INTERVAL * PROBES);
     }
     info.clone().set_redis_settings(redis).set_tcp_settings(tcp)
 }

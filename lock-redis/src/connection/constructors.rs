@@ -15,6 +15,7 @@ use super::client::{client_of, clients_of, with_settings};
 use super::options::ConnectionOptions;
 use super::subscriptions::Subscriptions;
 use super::transport::cluster::Cluster;
+use super::transport::durability::Durability;
 use super::transport::manager::Managed;
 use super::transport::multiplexed::Multiplexed;
 #[cfg(feature = "deadpool")]
@@ -45,19 +46,19 @@ impl Connection {
     ///
     /// A URL is `redis://user:password@host:port/db`, `rediss://...` with TLS (feature `tls`), or
     /// `redis+unix:///path/of/socket?db=0&user=name&pass=word`. Percent-encode special characters in a password: `%23`
-    /// for `#`, `%2F` for `/`, `%3F` for `?`, `%40` for `@`.
+    /// for `#`, `%2F` for `/`, `%3F` for `?`, `%40` for `@`. The parameter `accept` names [risks](crate::Risk).
     ///
     /// # Errors
     ///
     /// `InvalidInput` for a URL of another form, `Unavailable` if the server cannot be reached or is a replica that
-    /// accepts writes, `Rejected` if the server refuses the credentials, `Unsupported` if the server is too old, or is
-    /// Garnet or Kvrocks.
+    /// accepts writes, `Rejected` if the server refuses the credentials or is about to evict keys, `Unsupported` if the
+    /// server is too old, or is Garnet or Kvrocks.
     ///
     /// # Cancel safety
     ///
     /// Cancel safe: a connection that has been opened is closed.
-    pub async fn connect_with(url: &str, options: ConnectionOptions) -> Result<Self> {
-        Self::from_client(client_of(url, &options)?, options.for_urls()).await
+    pub async fn connect_with(url: &str, mut options: ConnectionOptions) -> Result<Self> {
+        Self::from_client(client_of(url, &mut options)?, options).await
     }
 
     /// Like [`connect_with`](Connection::connect_with), with the address, credentials and certificates of `client`.
@@ -124,9 +125,9 @@ impl Connection {
     /// ```
     pub async fn connect_cluster<U: AsRef<str>>(
         nodes: impl IntoIterator<Item = U>,
-        options: ConnectionOptions,
+        mut options: ConnectionOptions,
     ) -> Result<Self> {
-        Self::from_cluster(clients_of(nodes, &options)?, options.for_urls()).await
+        Self::from_cluster(clients_of(nodes, &mut options)?, options).await
     }
 
     /// Like [`connect_cluster`](Connection::connect_cluster), with clients instead of URLs. The credentials and
@@ -186,9 +187,9 @@ impl Connection {
     pub async fn connect_sentinel<U: AsRef<str>>(
         sentinels: impl IntoIterator<Item = U>,
         master: &str,
-        options: ConnectionOptions,
+        mut options: ConnectionOptions,
     ) -> Result<Self> {
-        Self::from_sentinel(clients_of(sentinels, &options)?, client_of(master, &options)?, options.for_urls()).await
+        Self::from_sentinel(clients_of(sentinels, &mut options)?, client_of(master, &mut options)?, options).await
     }
 
     /// Like [`connect_sentinel`](Connection::connect_sentinel), with clients instead of URLs, for certificates and
@@ -396,13 +397,14 @@ impl Connection {
     ///
     /// `InvalidInput` for a URL that [`connect_with`](Connection::connect_with) does not accept.
     pub fn server_at(url: &str) -> Result<Arc<str>> {
-        Ok(address::name(client_of(url, &ConnectionOptions::new())?.get_connection_info().addr()))
+        Ok(address::name(client_of(url, &mut ConnectionOptions::new())?.get_connection_info().addr()))
     }
 
     async fn own(server: Server, options: ConnectionOptions) -> Result<Self> {
         options.check()?;
         let subscriptions = Arc::new(Subscriptions::default());
-        let multiplexed = Multiplexed::new(server, &options, Arc::clone(&subscriptions));
+        let durability = Durability::of_server(&options);
+        let multiplexed = Multiplexed::new(server, &options, Arc::clone(&subscriptions), durability);
         Self::new(ConnectionKind::Own(Arc::new(multiplexed)), Some(subscriptions), options).await
     }
 
@@ -417,7 +419,7 @@ impl Connection {
         let opened = connection.transport.open(connection.options.login_timeout()).await;
         opened.map_err(|failure| explain(&failure.at_start(), "redis", CONNECT))?;
         if !connection.checks_later() {
-            connection.transport.check_server().await?;
+            connection.transport.check_server(&connection.options).await?;
         }
         connection.transport.watch_masters(ANY_RUNTIME);
         Ok(connection)

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use lock_core::Result;
+use lock_core::backend::DoubtSignal;
+use lock_core::{Moment, Result};
 use redis::{FromRedisValue, Value};
 
 use super::channel::Channel;
@@ -14,6 +15,7 @@ use super::set_if_absent::SetIfAbsent;
 use super::sharding::{self, Sharding};
 use super::{Connection, listing};
 use crate::error::{CONNECT, explain, is_acceptable};
+use crate::wire::slot::slot;
 
 /// For the author of a strategy that keeps its locks over a connection. A program that uses locks needs none of these.
 impl Connection {
@@ -121,7 +123,7 @@ impl Connection {
     /// Not cancel safe: the server may still run a dropped request.
     pub async fn rehearse(&self, runs: &[(&Script, Call<'_>)], is_prefixed: bool) -> Result<()> {
         if self.checks_later() {
-            return self.transport.check_server().await;
+            return self.transport.check_server(&self.options).await;
         }
         for (script, call) in runs {
             let answer: Result<Value> = self.run_script(CONNECT, script, call).await;
@@ -142,6 +144,30 @@ impl Connection {
     /// Cancel safe: nothing is changed.
     pub async fn identity(&self) -> Result<Arc<Identity>> {
         self.transport.identity().await.map_err(|failure| explain(&failure, "redis", CONNECT))
+    }
+
+    /// Returns the signal for the grants over this connection. It is raised when a connection ends, and when the server
+    /// announces a flush. A manager and a pool have none.
+    #[must_use]
+    pub fn doubt_signal(&self) -> Option<&DoubtSignal> {
+        self.transport.doubt_signal()
+    }
+
+    /// Returns the end of [the lock delay](Connection#when-the-server-loses-its-data) on the server of `key`, unless it
+    /// is over. Call it after the server has granted that lock, and do not use the grant before.
+    ///
+    /// # Errors
+    ///
+    /// `Rejected` if the server is about to evict keys. The caller must then undo the grant.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: no lock is changed.
+    pub async fn lock_delay(&self, key: &str) -> Result<Option<Moment>> {
+        self.transport
+            .lock_delay(&self.options, || slot(key))
+            .await
+            .map_err(|failure| explain(&failure, "redis", "acquire"))
     }
 
     /// Returns the request timeout while it has [grown](lock_core::backend::RequestLimit) because the server is slow.

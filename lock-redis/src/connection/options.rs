@@ -6,6 +6,7 @@ use lock_core::{Effect, Error, ErrorKind, Login, Result, Secrets};
 use redis::auth::StreamingCredentialsProvider;
 
 use crate::connection::credentials::Source;
+use crate::connection::risk::Risk;
 use crate::error::CONNECT;
 use crate::wire::address::Address;
 
@@ -59,6 +60,11 @@ pub struct ConnectionOptions {
     ///
     /// Over a pool, the locks share a connection instead, and each keeps its own command. That needs no test.
     pub batches: bool,
+    pub(super) accepted: Vec<Risk>,
+    /// The key that tells new clients of a loss of data. It begins like the fences, so that it needs no other
+    /// permission. No fence has this name, which lacks a hash tag.
+    #[doc(hidden)]
+    pub marker: &'static str,
     pub(crate) credentials: Option<Arc<Source>>,
     pub(crate) secrets: Option<Secrets>,
     address_map: Option<AddressMap>,
@@ -83,6 +89,8 @@ impl ConnectionOptions {
             pinned_connections: 32,
             quick_start: false,
             batches: true,
+            accepted: Vec::new(),
+            marker: "hasp-fence:data-loss",
             credentials: None,
             secrets: None,
             address_map: None,
@@ -140,6 +148,20 @@ impl ConnectionOptions {
     pub const fn with_batches(mut self, batches: bool) -> Self {
         self.batches = batches;
         self
+    }
+
+    /// Accepts `risk`, in addition to those that are accepted already or in the URL. Hasp then neither guards against
+    /// it nor warns of it. If several URLs lead to one store, a risk in any of them applies to all.
+    #[must_use]
+    pub fn with_accepted(mut self, risk: Risk) -> Self {
+        self.accepted.push(risk);
+        self
+    }
+
+    /// Returns whether `risk` is [accepted](Self::with_accepted).
+    #[must_use]
+    pub fn accepts(&self, risk: Risk) -> bool {
+        self.accepted.contains(&risk)
     }
 
     /// Takes user, password and certificates from `secrets` at each login, if they are set there.
@@ -274,11 +296,6 @@ impl ConnectionOptions {
 
     pub(crate) fn has_default_request_limit(&self) -> bool {
         !self.is_request_limit_set && self.request_limit == Self::REQUEST_TIMEOUT
-    }
-
-    pub(crate) const fn for_urls(mut self) -> Self {
-        self.is_for_urls = true;
-        self
     }
 }
 

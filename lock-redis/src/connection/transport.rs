@@ -7,6 +7,7 @@
 //! | --- | --- | --- |
 //! | `Multiplexed` | a connection to one server, which decides when to replace its socket | `Connection`, `Cluster` |
 //! | `Reconnector` | finds that server, opens the next socket, and keeps the current one | `Multiplexed` |
+//! | `Durability` | knows whether that server has just lost its data, or is about to evict it | `Connection`, `Cluster` |
 //! | `SharedSocket` | the socket that all requests share, with its health | `Reconnector` |
 //! | `DedicatedSocket` | a further socket to that server for one caller, because `WAIT` blocks it | `Transport` |
 //! | `DedicatedConnection` | a `DedicatedSocket`, or a connection of the program's pool | `Connection::dedicated` |
@@ -22,6 +23,7 @@ mod authenticated_socket;
 pub(crate) mod cluster;
 mod current_socket;
 pub(crate) mod dedicated;
+pub(crate) mod durability;
 pub(crate) mod failovers;
 mod first_error;
 pub(crate) mod manager;
@@ -48,15 +50,19 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use lock_core::Moment;
+use lock_core::backend::DoubtSignal;
 use lock_core::cli::NO_DANGER;
 use redis::{Cmd, FromRedisValue, Pipeline, Value};
 use tokio::runtime::Handle;
 
 use crate::connection::background::{ANY_RUNTIME, Background};
 use crate::connection::identity::Identity;
+use crate::connection::options::ConnectionOptions;
+use crate::connection::risk::Risk;
 use crate::connection::subscriptions::{PubSubNode, PubSubReply};
 use crate::connection::transport::cluster::Cluster;
 use crate::connection::transport::dedicated::{DedicatedConnection, DedicatedSocket, Purpose};
+use crate::connection::transport::durability::LOCK_DELAY;
 use crate::connection::transport::failovers::Failovers;
 use crate::connection::transport::manager::Managed;
 use crate::connection::transport::multiplexed::Multiplexed;
@@ -65,6 +71,7 @@ use crate::connection::transport::pool::NamedPool;
 use crate::connection::transport::pubsub::PubSub;
 use crate::connection::transport::reconnector::Server;
 use crate::error::{CONNECT, Cause, Failure, explain};
+use crate::wire::info::Eviction;
 use crate::wire::pubsub_command::{ChannelKind, PubSubCommand};
 use crate::wire::request::{Request, from_replica, typed};
 use crate::wire::{info, role};
@@ -149,7 +156,7 @@ impl Transport {
     }
 
     /// Refuses an unsupported server that names itself. With INFO, also checks its version, role and eviction policy.
-    pub(crate) fn check_server(&self) -> BoxFuture<'_, lock_core::Result<()>> {
+    pub(crate) fn check_server<'a>(&'a self, options: &'a ConnectionOptions) -> BoxFuture<'a, lock_core::Result<()>> {
         Box::pin(async move {
             let info = match self.command::<String>(&redis::cmd("INFO")).await {
                 Ok(info) => info,
@@ -166,19 +173,24 @@ impl Transport {
             } else if let Some(role) = info::field(&info, "role") {
                 role::check(role).map_err(|failure| explain(&failure.at(&self.server()), "redis", CONNECT))?;
             }
-            if let Some(policy) = info::field(&info, "maxmemory_policy")
-                && policy != "noeviction"
-            {
-                const MESSAGE: &str = "this Redis may evict locks while they are held: set maxmemory-policy to \
-                                       noeviction, or use another server";
-                match info::field(&info, "maxmemory") {
-                    // Without a memory limit, the server evicts nothing.
-                    Some("0") => tracing::warn!(name: NO_DANGER, policy, "{MESSAGE}"),
-                    _ => tracing::warn!(policy, "{MESSAGE}"),
-                }
-            }
-            Ok(())
+            if options.accepts(Risk::Evictions) { Ok(()) } else { self.check_eviction(&info) }
         })
+    }
+
+    fn check_eviction(&self, info: &str) -> lock_core::Result<()> {
+        const MESSAGE: &str = "this Redis may evict locks while they are held, so it is refused once it is nearly \
+                               full: set maxmemory-policy to noeviction, or use another server";
+
+        let policy = info::field(info, "maxmemory_policy");
+        match Eviction::of(info) {
+            Eviction::Never => {}
+            Eviction::WithoutLimit => tracing::warn!(name: NO_DANGER, policy, "{MESSAGE}"),
+            Eviction::WhenFull => tracing::warn!(policy, "{MESSAGE}"),
+            Eviction::Soon(state) => {
+                return Err(explain(&Failure::from(Cause::Eviction(state)).at(&self.server()), "redis", CONNECT));
+            }
+        }
+        Ok(())
     }
 
     /// Garnet also names itself in its reply to HELLO, which needs no permission.
@@ -199,6 +211,29 @@ impl Transport {
             Some(Server::At(_)) => None,
             None => self.cluster().map(|cluster| &cluster.failovers),
         }
+    }
+
+    pub(crate) fn doubt_signal(&self) -> Option<&DoubtSignal> {
+        match self.own() {
+            Some(multiplexed) => Some(&multiplexed.reconnector.durability.doubt),
+            None => self.cluster().map(|cluster| &cluster.doubt),
+        }
+    }
+
+    /// The end of the lock delay on the master of a slot, unless it is over. Fails if that is about to evict keys.
+    pub(crate) async fn lock_delay(
+        &self,
+        options: &ConnectionOptions,
+        slot: impl Fn() -> u16 + Send,
+    ) -> Result<Option<Moment>, Failure> {
+        let of_server = match &*self.connection {
+            ConnectionKind::Own(multiplexed) => multiplexed.lock_delay().await?,
+            ConnectionKind::Cluster(cluster) => cluster.lock_delay(slot()).await?,
+            ConnectionKind::Manager(_) | ConnectionKind::Pool(_) => None,
+        };
+        let failovers = self.failovers().filter(|failovers| !failovers.is_empty() && !options.accepts(Risk::DataLoss));
+        let after_failover = failovers.and_then(|failovers| Some(failovers.last(slot())?.saturating_add(LOCK_DELAY)));
+        Ok(of_server.max(after_failover.filter(|end| !end.remaining().is_zero())))
     }
 
     /// Makes sure that the task which detects failovers runs, on `runtime` if that is given.

@@ -149,7 +149,7 @@ impl Fair {
             fair.queue.entries = entries;
         }
         let ledger =
-            Ledger::new(&connection, &fair.queue.entries.prefix, || Arc::new(Self::new(fair.queue.duplicate())));
+            Ledger::new(&connection, &fair.queue.entries.prefix, || Arc::new(Self::new(fair.queue.duplicate()))).await;
         Ok(Self { ledger, ..fair })
     }
 
@@ -195,12 +195,14 @@ impl Backend for Fair {
 
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
         claim.mode.check(self, "acquire").map_err(|error| error.with_key(&claim.key))?;
-        Ok(self.ledger.granted(self.queue.try_acquire(claim).await?))
+        let granted = self.queue.try_acquire(claim).await?;
+        self.ledger.granted(self, granted, None).await
     }
 
     async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
         claim.mode.check(self, "acquire").map_err(|error| error.with_key(&claim.key))?;
-        Ok(self.ledger.granted(self.queue.acquire(claim, stop).await?))
+        let granted = self.queue.acquire(claim, stop).await?;
+        self.ledger.granted(self, granted, Some(stop)).await
     }
 
     async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
-use lock_core::backend::{Backend, Grant, Renew, Renewal};
+use lock_core::backend::{Backend, Grant, Renew, Renewal, Stop};
 use lock_core::{ErrorKind, Moment, Release, Result};
 use tokio::runtime::Handle;
 use tokio::time::sleep;
@@ -24,6 +24,7 @@ use self::records::{Entry, Records};
 use crate::connection::Connection;
 use crate::connection::background::{ANY_RUNTIME, Background};
 use crate::error::server_code;
+use crate::strategy::lock_delay::Admission;
 use crate::strategy::{keys, probe};
 
 /// How many requests are sent at once.
@@ -32,9 +33,13 @@ const BATCH: usize = 256;
 /// The pause before requests that have failed are sent again.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// The grants and releases of one strategy. It does nothing over a connection that learns of no failovers.
+/// The grants and releases of one strategy. The default does nothing, for test locks.
 #[derive(Default)]
-pub(crate) struct Ledger(Option<Active>);
+pub(crate) struct Ledger {
+    admission: Option<Admission>,
+    /// `None` over a connection that learns of no failovers.
+    active: Option<Active>,
+}
 
 struct Active {
     connection: Connection,
@@ -47,27 +52,41 @@ struct Active {
 
 impl Ledger {
     /// `plain` makes the same strategy without a ledger. The keys of its locks begin with `prefix`.
-    pub(crate) fn new(connection: &Connection, prefix: &str, plain: impl FnOnce() -> Arc<dyn Backend>) -> Self {
+    ///
+    /// This waits for the lock delay, so that the first lock after a constructor need not.
+    pub(crate) async fn new(connection: &Connection, prefix: &str, plain: impl FnOnce() -> Arc<dyn Backend>) -> Self {
         if let Some(cluster) = connection.cluster() {
             cluster.watch_keys(&keys::joined(&[prefix, probe::NAME]));
         }
-        Self(connection.transport().failovers().map(|failovers| Active {
+        let admission = Admission::new(connection, prefix).await;
+        let active = connection.transport().failovers().map(|failovers| Active {
             connection: connection.clone(),
             prefix: prefix.to_owned(),
             records: Arc::new(Records::new(failovers.clone())),
             plain: plain(),
             task: Background::default(),
-        }))
+        });
+        Self { admission, active }
     }
 
-    /// Records a grant, and attaches the signal that reports its loss.
-    pub(crate) fn granted(&self, grant: Option<Grant>) -> Option<Grant> {
-        let Some(active) = &self.0 else { return grant };
-        let grant = grant?;
-        active.ensure_running(grant.claim.keeper_runtime().as_ref());
-        active.watch_lease(grant.sent_at, grant.ttl);
-        let slot = keys::slot(&keys::joined(&[&active.prefix, grant.claim.key.as_str()]));
-        Some(active.records.add(grant, slot))
+    /// Records a grant of `backend`, and returns it when it may be used. Only a waiter has a `stop`.
+    pub(crate) async fn granted(
+        &self,
+        backend: &dyn Backend,
+        grant: Option<Grant>,
+        stop: Option<&Stop>,
+    ) -> Result<Option<Grant>> {
+        let Some(mut grant) = grant else { return Ok(None) };
+        if let Some(active) = &self.active {
+            active.ensure_running(grant.claim.keeper_runtime().as_ref());
+            active.watch_lease(grant.sent_at, grant.ttl);
+            let slot = keys::slot(&keys::joined(&[&active.prefix, grant.claim.key.as_str()]));
+            grant = active.records.add(grant, slot);
+        }
+        match &self.admission {
+            Some(admission) => admission.admit(backend, grant, stop).await,
+            None => Ok(Some(grant)),
+        }
     }
 
     /// Records the renewals that `send` makes.
@@ -75,7 +94,7 @@ impl Ledger {
     where
         F: Future<Output = Vec<Result<Renewal>>> + Send,
     {
-        let Some(active) = &self.0 else { return send().await };
+        let Some(active) = &self.active else { return send().await };
         active.ensure_running(ANY_RUNTIME);
         batch.iter().filter(|renew| renew.last).for_each(|renew| active.records.begin_release(renew.grant));
         let answers = send().await;
@@ -95,7 +114,7 @@ impl Ledger {
     where
         F: Future<Output = Result<Release>> + Send,
     {
-        let Some(active) = &self.0 else { return send().await };
+        let Some(active) = &self.active else { return send().await };
         active.ensure_running(ANY_RUNTIME);
         active.records.begin_release(grant);
         let sent_at = Moment::now();

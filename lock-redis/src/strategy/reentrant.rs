@@ -164,7 +164,8 @@ impl Backend for Reentrant {
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
         let ttl = self.ttl(claim.lease.ttl(), "acquire", &claim.key)?;
         let names = Names::new(&claim.key, "acquire")?;
-        Ok(self.ledger.granted(answer::granted(self.attempt(claim, &ttl, &names, None).await?)))
+        let granted = answer::granted(self.attempt(claim, &ttl, &names, None).await?);
+        self.ledger.granted(self, granted, None).await
     }
 
     async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
@@ -173,7 +174,8 @@ impl Backend for Reentrant {
         let channel = || names.channel.clone();
         let needs = replication::needs(self.options.min_replicas);
         let attempt = || self.attempt(claim, &ttl, &names, Some(stop));
-        Ok(self.ledger.granted(self.channel.wait(&self.connection, channel, stop, needs, &attempt).await?))
+        let granted = self.channel.wait(&self.connection, channel, stop, needs, &attempt).await?;
+        self.ledger.granted(self, granted, Some(stop)).await
     }
 
     async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
@@ -280,7 +282,7 @@ impl Reentrant {
         let options = ReentrantOptions { min_replicas: None, ..reentrant.options };
         let plain = || Self::plain(reentrant.connection.clone(), options, reentrant.channel.duplicate());
         let no_prefix = "";
-        let ledger = Ledger::new(&reentrant.connection, no_prefix, || Arc::new(plain()));
+        let ledger = Ledger::new(&reentrant.connection, no_prefix, || Arc::new(plain())).await;
         Ok(Self { ledger, ..reentrant })
     }
 

@@ -207,7 +207,7 @@ impl Token {
             if let Some(grant) = granted.as_mut().filter(|_| !self.options.fencing) {
                 grant.fencing_token = None;
             }
-            Ok(self.ledger.granted(granted))
+            self.ledger.granted(self, granted, stop).await
         })
     }
 
@@ -260,7 +260,8 @@ impl Backend for Token {
         }
         let ttl = self.entries.ttl(claim.lease.ttl(), "acquire", &claim.key)?;
         let key = self.entries.key(&claim.key, "acquire")?;
-        Ok(self.ledger.granted(answer::granted(self.attempt(claim, &ttl, &key).await?)))
+        let granted = answer::granted(self.attempt(claim, &ttl, &key).await?);
+        self.ledger.granted(self, granted, None).await
     }
 
     async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
@@ -272,7 +273,8 @@ impl Backend for Token {
         let channel = || keys::channel_of(&key);
         let needs = replication::needs(self.options.min_replicas);
         let attempt = || self.attempt(claim, &ttl, &key);
-        Ok(self.ledger.granted(self.channel.wait(&self.connection, channel, stop, needs, &attempt).await?))
+        let granted = self.channel.wait(&self.connection, channel, stop, needs, &attempt).await?;
+        self.ledger.granted(self, granted, Some(stop)).await
     }
 
     async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
@@ -392,7 +394,7 @@ impl Token {
     /// Cancel safe: nothing is kept.
     pub async fn from_connection(connection: Connection, options: TokenOptions) -> Result<Self> {
         let token = options.connect(connection).await?;
-        let ledger = Ledger::new(&token.connection, &token.entries.prefix, || Arc::new(token.plain()));
+        let ledger = Ledger::new(&token.connection, &token.entries.prefix, || Arc::new(token.plain())).await;
         Ok(Self { ledger, ..token })
     }
 

@@ -1,5 +1,7 @@
 //! What a server says about itself, in its replies to INFO and HELLO.
 
+use std::time::Duration;
+
 use lock_core::{Effect, Error, ErrorKind, Result};
 use redis::{FromRedisValue, Value};
 
@@ -23,6 +25,69 @@ const ACTIVE_ACTIVE: &str = "crdt_config_version";
 
 pub(crate) fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
     info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).map(str::trim)
+}
+
+fn number(info: &str, name: &str) -> Option<u64> {
+    field(info, name)?.parse().ok()
+}
+
+/// For how long the server has run at least. It counts whole seconds of its clock, and the first may be almost over.
+pub(crate) fn least_uptime(info: &str) -> Option<Duration> {
+    let of_this_second = Duration::from_micros(number(info, "server_time_usec").unwrap_or(0) % 1_000_000);
+    let counted = Duration::from_secs(number(info, "uptime_in_seconds")?).saturating_add(of_this_second);
+    Some(counted.saturating_sub(Duration::from_secs(1)))
+}
+
+/// For how long the server refuses requests after its start. A master of a cluster does (`CLUSTER_WRITABLE_DELAY`).
+pub(crate) fn refuses_after_start(info: &str) -> Duration {
+    if is_in_cluster(info) { Duration::from_secs(2) } else { Duration::ZERO }
+}
+
+/// Whether the server has been a replica, or has refused clients while it loaded its data. It does not say until when.
+///
+/// A node of a cluster does not count. A constructor reaches only one master, so the others would delay free locks.
+pub(crate) fn has_refused_at_first(info: &str) -> bool {
+    !is_in_cluster(info) && (field(info, "errorstat_LOADING").is_some() || number(info, "second_repl_offset").is_some())
+}
+
+fn is_in_cluster(info: &str) -> bool {
+    field(info, "cluster_enabled") == Some("1")
+}
+
+/// Whether a server deletes keys to free memory. Every policy but `noeviction` may choose a lock, which has a ttl.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Eviction {
+    Never,
+    /// Its policy would evict, but it has no memory limit.
+    WithoutLimit,
+    WhenFull,
+    /// It is evicting or nearly full; the text has its policy, and how full it is.
+    Soon(String),
+}
+
+impl Eviction {
+    pub(crate) fn of(info: &str) -> Self {
+        /// The share of its memory in percent from which a server is nearly full, and the share for a server that has
+        /// evicted keys before. The count of these keys stays when a server gets more memory.
+        const NEARLY_FULL: u64 = 90;
+        const NEARLY_FULL_AGAIN: u64 = 75;
+
+        let Some(policy) = field(info, "maxmemory_policy").filter(|policy| *policy != "noeviction") else {
+            return Self::Never;
+        };
+        let limit = match number(info, "maxmemory") {
+            Some(0) => return Self::WithoutLimit,
+            Some(limit) => limit,
+            None => return Self::WhenFull,
+        };
+        let [used, not_counted, evicted] =
+            ["used_memory", "mem_not_counted_for_evict", "evicted_keys"].map(|name| number(info, name).unwrap_or(0));
+        let share = used.saturating_sub(not_counted).saturating_mul(100) / limit;
+        if share < if evicted == 0 { NEARLY_FULL } else { NEARLY_FULL_AGAIN } {
+            return Self::WhenFull;
+        }
+        Self::Soon(format!("its maxmemory-policy is {policy}, it is {share} % full, and it has evicted {evicted} keys"))
+    }
 }
 
 /// Returns the version as major and minor number, or an error if the server is too old or not supported.
@@ -60,4 +125,41 @@ fn check_field(name: &str, value: &str, server: &str) -> Result<()> {
 
 fn unsupported(problem: String, advice: &'static str) -> Error {
     Error::new(ErrorKind::Unsupported, Effect::None, "redis", CONNECT, problem).with_advice(advice)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_uptime_is_never_overestimated() {
+        let least = |info| least_uptime(info).map(|uptime| uptime.as_millis());
+        assert_eq!(least("uptime_in_seconds:0\r\nserver_time_usec:7900000"), Some(0));
+        assert_eq!(least("uptime_in_seconds:1\r\nserver_time_usec:7001000"), Some(1));
+        assert_eq!(least("uptime_in_seconds:3"), Some(2_000));
+        assert_eq!(least("role:master"), None);
+    }
+
+    #[test]
+    fn a_server_shows_whether_its_uptime_includes_refusals() {
+        assert!(has_refused_at_first("errorstat_LOADING:count=1") && has_refused_at_first("second_repl_offset:1"));
+        assert!(!has_refused_at_first("second_repl_offset:-1"));
+        assert!(!has_refused_at_first("cluster_enabled:1\nsecond_repl_offset:1"));
+        assert_eq!(["cluster_enabled:0", "cluster_enabled:1"].map(|info| refuses_after_start(info).as_secs()), [0, 2]);
+    }
+
+    #[test]
+    fn a_server_is_refused_only_if_it_may_evict_and_is_nearly_full() {
+        let is_refused = |policy, limit, used, not_counted, evicted| {
+            let info = format!(
+                "maxmemory_policy:{policy}\nmaxmemory:{limit}\nused_memory:{used}\n\
+                 mem_not_counted_for_evict:{not_counted}\nevicted_keys:{evicted}"
+            );
+            matches!(Eviction::of(&info), Eviction::Soon(_))
+        };
+        assert!(is_refused("volatile-lru", 100, 90, 0, 0) && is_refused("allkeys-lfu", 100, 75, 0, 1));
+        assert!(!is_refused("volatile-lru", 100, 89, 0, 0) && !is_refused("volatile-lru", 100, 74, 0, 1));
+        assert!(!is_refused("volatile-lru", 100, 120, 40, 0), "the buffers of replicas do not count");
+        assert!(!is_refused("noeviction", 100, 100, 0, 1) && !is_refused("allkeys-lru", 0, 100, 0, 1));
+    }
 }

@@ -2,6 +2,7 @@
 
 use redis::Client;
 
+use crate::connection::risk::Risk;
 use crate::error::{Cause, Failure};
 
 const FORM: &str = "write it as redis://user:password@host:port/db";
@@ -18,6 +19,17 @@ pub(crate) fn client(url: &str) -> Result<Client, Failure> {
         // The rest of the text may contain a part of the URL.
         Cause::Url(explain_client_error(message.split(" - ").next().unwrap_or_default())).into()
     })
+}
+
+/// The risks that the parameter `accept` names.
+pub(crate) fn accepted(url: &str) -> Result<Vec<Risk>, Failure> {
+    let mut risks = Vec::new();
+    for (name, value) in redis::parse_redis_url(url).iter().flat_map(|url| url.query_pairs()) {
+        if name == "accept" {
+            risks.extend(Risk::parse_list(&value).map_err(Cause::Url)?);
+        }
+    }
+    Ok(risks)
 }
 
 /// Finds what the client library would silently misread, or would refuse without saying where the problem is.
@@ -68,10 +80,12 @@ fn problem_with(url: &str) -> Option<String> {
         return Some(FRAGMENT.to_owned());
     }
     let query = tail.split('#').next().and_then(|tail| tail.split_once('?')).map_or("", |(_, query)| query);
-    let unknown = query.split('&').find(|parameter| !parameter.is_empty() && !parameter.starts_with("protocol="))?;
+    let is_known = |parameter: &str| ["protocol=", "accept="].iter().any(|name| parameter.starts_with(name));
+    let unknown = query.split('&').find(|parameter| !parameter.is_empty() && !is_known(parameter))?;
     // A parameter without `=` may be the rest of a password, so it is not shown.
     let name = unknown.split_once('=').map_or_else(String::new, |(name, _)| format!(" `{name}`"));
-    let advice = options_for(tail, &[]).unwrap_or_else(|| "remove it, or correct it to `protocol`".to_owned());
+    let advice =
+        options_for(tail, &[]).unwrap_or_else(|| "remove it, or correct it to `accept` or `protocol`".to_owned());
     Some(format!("the URL has an unknown parameter{name}; {advice}"))
 }
 

@@ -6,12 +6,14 @@ use std::time::Duration;
 
 use lock_core::backend::{Backend, Renew, Stop, WakeUp};
 use lock_core::{Effect, ErrorKind, Lease, Locks, LossReason, Options, Release};
-use lock_redis::{Connection, ConnectionOptions, Reentrant, ReentrantOptions, Token, TokenOptions, Unlock};
+use lock_redis::{Connection, Reentrant, ReentrantOptions, Token, TokenOptions, Unlock};
 use lock_testkit::support::{Waiter, acquire, acquire_with_retries, eventually, fixed_claim, soon};
 use lock_testkit::tier::quick_or_full;
 use lock_testkit::{RedisCluster, RedisServer};
 
-use crate::fixture::{LONG, SHORT_LIMIT, connections, key_of, long_limit, millis, start_cluster, token_at};
+use crate::fixture::{
+    LONG, SHORT_LIMIT, connections, key_of, long_limit, millis, start_cluster, token_at, without_lock_delay,
+};
 use crate::relay::after_outages;
 
 async fn connect(cluster: &RedisCluster) -> Connection {
@@ -24,7 +26,7 @@ pub(crate) async fn token(cluster: &RedisCluster) -> Arc<dyn Backend> {
 
 /// A client whose requests to a silent node end soon.
 async fn token_with_short_limit(cluster: &RedisCluster) -> Arc<dyn Backend> {
-    let options = ConnectionOptions::new().with_request_limit(SHORT_LIMIT);
+    let options = without_lock_delay().with_request_limit(SHORT_LIMIT);
     let connection = Connection::connect_cluster(&cluster.urls(), options).await.unwrap();
     Arc::new(Token::from_connection(connection, TokenOptions::new()).await.unwrap())
 }
@@ -221,7 +223,7 @@ async fn without_the_permission_for_transactions_waiters_poll() {
 async fn subscriptions_work_again_after_a_refused_transaction() {
     let cluster = start_cluster();
     let node = &cluster[cluster.master_of(cluster.slot("hasp:a").unwrap()).unwrap()];
-    let options = ConnectionOptions::new().with_request_limit(SHORT_LIMIT);
+    let options = without_lock_delay().with_request_limit(SHORT_LIMIT);
     let connect = async || Connection::connect_cluster(&cluster.urls(), options.clone()).await;
     let connection = soon(after_outages(connect)).await;
     let listener = connection.subscribe("hasp-released:{hasp:a}").unwrap();

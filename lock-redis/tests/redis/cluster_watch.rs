@@ -10,7 +10,7 @@ use lock_testkit::support::{TEST_LIMIT, acquire, acquire_with_retries, eventuall
 use lock_testkit::{RedisCluster, RedisServer};
 
 use crate::failovers::{count, take_over};
-use crate::fixture::{LONG, long_limit, millis, start_cluster};
+use crate::fixture::{LONG, long_limit, millis, start_cluster, without_lock_delay};
 
 fn total(cluster: &RedisCluster, label: &str) -> u64 {
     cluster.iter().map(|node| count(node, label)).sum()
@@ -161,7 +161,7 @@ async fn in_a_slow_cluster_a_request_does_not_wait_for_the_catch_up_but_its_answ
     let cluster = start_cluster();
     let at = cluster.master_of(cluster.slot("a").unwrap()).unwrap();
     // Only the default timeout grows.
-    let (proxies, token) = behind_proxies(&cluster, ConnectionOptions::new()).await;
+    let (proxies, token) = behind_proxies(&cluster, without_lock_delay()).await;
     // This loads the script. Otherwise the client would send its request twice.
     acquire_with_retries(&token, &fixed_claim("{a}before", millis(500))).await;
     proxies[at].set_delay(Direction::ToClient, millis(4_000));

@@ -15,7 +15,7 @@ use redis::auth::{BasicAuth, StreamingCredentialsProvider};
 
 use crate::fixture::{
     LONG, SHORT_LIMIT, SHORT_TTL, command_after_failover, long_limit, millis, renewed, start_cluster, start_sentinel,
-    until_promoted, until_renewed,
+    until_promoted, until_renewed, without_lock_delay,
 };
 
 /// The provider, and a request timeout that is long enough for a busy machine.
@@ -248,7 +248,7 @@ async fn a_provider_that_fails_is_named_and_no_password_is_shown() {
     ];
     for (values, message) in table {
         let limit = if values.is_empty() { millis(2_000) } else { TEST_LIMIT };
-        let options = ConnectionOptions::new().with_connect_limit(limit).with_credentials(Provider(values));
+        let options = without_lock_delay().with_connect_limit(limit).with_credentials(Provider(values));
         let shown = format!("{options:?}");
         let error = Connection::connect_with(&server.url(), options).await.unwrap_err();
         assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::None), "{error}");

@@ -9,14 +9,14 @@ use lock_testkit::fault::WrongAddress;
 use lock_testkit::support::{acquire, fixed_claim};
 use lock_testkit::{EtcdCluster, RedisSentinel, RedisServer, ZooKeeperEnsemble};
 
-use crate::fixture::{long_limit, manager_config, millis, pool, start_cluster, token_at};
+use crate::fixture::{long_limit, manager_config, millis, pool, start_cluster, token_at, without_lock_delay};
 
 /// The password in every URL. No error may contain it.
 const PASSWORD: &str = "hunter2";
 
 /// Short limits, for servers that do not answer.
 fn short_limit() -> ConnectionOptions {
-    ConnectionOptions::new().with_request_limit(millis(300)).with_connect_limit(millis(400))
+    without_lock_delay().with_request_limit(millis(300)).with_connect_limit(millis(400))
 }
 
 fn url(addr: impl std::fmt::Display) -> String {
@@ -34,7 +34,7 @@ async fn every_constructor(url: &str, config: &ConnectionOptions) -> Vec<Error> 
     let client = || redis::Client::open(url).unwrap();
     let (_sender, receiver) = tokio::sync::mpsc::unbounded_channel();
     let mut with_defaults = Vec::new();
-    if config.connect_limit == ConnectionOptions::new().connect_limit {
+    if config.connect_limit == without_lock_delay().connect_limit {
         with_defaults = vec![Token::connect(url).await.map(drop), Reentrant::connect(url).await.map(drop)];
     }
     [

@@ -15,6 +15,7 @@ use lock_testkit::{RedisSentinel, RedisServer};
 
 use crate::fixture::{
     LONG, fixed, in_time, key_of, long_limit, millis, pool, start_cluster, start_sentinel, until_promoted,
+    without_lock_delay,
 };
 use crate::idle::listen;
 
@@ -174,7 +175,7 @@ async fn without_messages_the_client_follows_refuses_a_late_grant_and_extends_no
     let [to_old, to_new] = [&redis.servers()[0], &new].map(|server| Proxy::start(server.addr()).unwrap());
     let ports = std::collections::HashMap::from([&to_old, &to_new].map(|to| (to.server().port(), to.addr().port())));
     // A timeout would make the client ask the sentinels, too.
-    let options = ConnectionOptions::new().with_request_limit(LONG);
+    let options = without_lock_delay().with_request_limit(LONG);
     let options = options.with_address_map(move |host, port| (host.into(), ports[&port]));
     let backend = token(&connect(&redis, options).await).await;
     let grant = acquire(&*backend, &fixed_claim("a", LONG)).await;
@@ -230,7 +231,7 @@ fn after_the_first_runtime_a_lock_is_lost_if_the_new_master_stays_unreachable() 
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let (redis, new) = (start_sentinel(), RedisServer::start().unwrap());
     let backend = runtime().block_on(async {
-        let options = ConnectionOptions::new().with_request_limit(LIMIT).with_connect_limit(LIMIT);
+        let options = without_lock_delay().with_request_limit(LIMIT).with_connect_limit(LIMIT);
         let backend = token(&connect(&redis, options).await).await;
         acquire_with_retries(&*backend, &fixed_claim("a", LONG)).await;
         backend
@@ -299,7 +300,7 @@ mod full {
     async fn a_new_master_that_refuses_writes_for_long_costs_no_lock() {
         let redis = start_sentinel();
         let [old, new] = redis.servers() else { panic!("there are two") };
-        let backend = token(&connect(&redis, ConnectionOptions::new().with_request_limit(millis(10_000))).await).await;
+        let backend = token(&connect(&redis, without_lock_delay().with_request_limit(millis(10_000))).await).await;
         let grant = acquire(&*backend, &fixed_claim("a", LONG)).await;
         until_replicated(old, new).await;
         new.command::<()>(&["CONFIG", "SET", "min-replicas-to-write", "1"]).unwrap();

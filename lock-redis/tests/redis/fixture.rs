@@ -7,7 +7,9 @@ use futures_util::future::join_all;
 use lock_core::backend::Backend;
 use lock_core::{Lease, LockGuard, Locks, Moment, Options, Result};
 use lock_redis::lab::{self, Scripts};
-use lock_redis::{Connection, ConnectionOptions, Fair, FairOptions, Reentrant, ReentrantOptions, Token, TokenOptions};
+use lock_redis::{
+    Connection, ConnectionOptions, Fair, FairOptions, Reentrant, ReentrantOptions, Risk, Token, TokenOptions,
+};
 use lock_testkit::fault::{Proxy, Request};
 use lock_testkit::support::{TEST_LIMIT, eventually};
 use lock_testkit::{RedisCluster, RedisSentinel, RedisServer};
@@ -153,7 +155,7 @@ pub(crate) fn connections(server: &RedisServer) -> u64 {
 }
 
 pub(crate) async fn open(url: &str, limit: Duration) -> Connection {
-    in_time(|| Connection::connect_with(url, ConnectionOptions::new().with_request_limit(limit))).await
+    in_time(|| Connection::connect_with(url, without_lock_delay().with_request_limit(limit))).await
 }
 
 /// Calls a constructor until it meets the short request timeout that its test needs later. Any other error panics.
@@ -169,9 +171,14 @@ pub(crate) async fn in_time<T, F: Future<Output = Result<T>>>(connect: impl Fn()
     }
 }
 
-/// The default options, except for the request timeout, which a busy machine exceeds.
+/// The default options for a server that has just started.
+pub(crate) fn without_lock_delay() -> ConnectionOptions {
+    ConnectionOptions::new().with_accepted(Risk::DataLoss)
+}
+
+/// The same, except for the request timeout, which a busy machine exceeds.
 pub(crate) fn long_limit() -> ConnectionOptions {
-    ConnectionOptions::new().with_request_limit(TEST_LIMIT)
+    without_lock_delay().with_request_limit(TEST_LIMIT)
 }
 
 /// As `Token::connect`, with [`long_limit`].

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use lock_core::backend::{Backend, Renew};
 use lock_core::{Effect, ErrorKind, LockKey, Release};
-use lock_redis::{Connection, ConnectionOptions, Reentrant, ReentrantOptions, Token, TokenOptions, Unlock};
+use lock_redis::{Connection, Reentrant, ReentrantOptions, Token, TokenOptions, Unlock};
 use lock_testkit::RedisServer;
 use lock_testkit::support::{TEST_LIMIT, acquire, fixed_claim};
 
-use crate::fixture::{Fixture, key_of, long_limit, manager, millis, pool, token_at};
+use crate::fixture::{Fixture, key_of, long_limit, manager, millis, pool, token_at, without_lock_delay};
 
 #[tokio::test]
 async fn an_unknown_scheme_is_refused_with_the_valid_ones() {
@@ -126,7 +126,7 @@ async fn invalid_options_are_refused_at_connect() {
     let error = Token::from_connection(connection, TokenOptions::new().with_prefix("a\n")).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::InvalidInput);
     for (config, message) in [
-        (ConnectionOptions::new().with_request_limit(Duration::ZERO), "is zero"),
+        (without_lock_delay().with_request_limit(Duration::ZERO), "is zero"),
         (long_limit().with_poll_interval(Duration::ZERO), "is zero"),
         (long_limit().with_pinned_connections(0), "is zero"),
         (long_limit().with_client_name("two words"), "without spaces"),

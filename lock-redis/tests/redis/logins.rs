@@ -11,7 +11,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
 use tokio::time::sleep;
 
-use crate::fixture::{Fixture, in_time, millis, token_at};
+use crate::fixture::{Fixture, in_time, millis, token_at, without_lock_delay};
 use crate::server::{bulk, responder};
 
 const LIMIT: Duration = Duration::from_millis(600);
@@ -19,7 +19,7 @@ const LIMIT: Duration = Duration::from_millis(600);
 const TTL: Duration = Duration::from_secs(120);
 
 fn options() -> ConnectionOptions {
-    ConnectionOptions::new().with_request_limit(LIMIT)
+    without_lock_delay().with_request_limit(LIMIT)
 }
 
 #[tokio::test]

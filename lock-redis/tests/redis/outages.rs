@@ -6,14 +6,14 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use lock_core::backend::{Backend, Renew};
 use lock_core::{ErrorKind, Lease, Locks, LossReason, Moment, Options, Owner, Release};
-use lock_redis::{Connection, ConnectionOptions, Token, TokenOptions, Unlock};
+use lock_redis::{Connection, Token, TokenOptions, Unlock};
 use lock_testkit::fault::Request;
 use lock_testkit::support::{TEST_LIMIT, acquire, acquire_with_retries, eventually, fixed_claim, soon};
 use lock_testkit::tier::quick_or_full;
 
 use crate::fixture::{
     Fixture, LONG, SHORT_LIMIT, SHORT_TTL, connections, fixed, in_time, key_of, long_limit, manager, millis, pool,
-    renewed, requests, token_at, with_each_strategy,
+    renewed, requests, token_at, with_each_strategy, without_lock_delay,
 };
 
 #[tokio::test]
@@ -315,7 +315,7 @@ async fn a_request_on_a_connection_that_is_cut_has_an_unknown_effect() {
 /// A `Token` that releases by WATCH, over a pool.
 async fn unlocking_by_watch(fixture: &Fixture, limit: Duration) -> Arc<dyn Backend> {
     let connect = async || {
-        let options = ConnectionOptions::new().with_request_limit(limit);
+        let options = without_lock_delay().with_request_limit(limit);
         let pooled = Connection::from_pool(pool(&fixture.proxy_url()), options).await?;
         Token::from_connection(pooled, TokenOptions::new().with_unlock(Unlock::Watch)).await
     };

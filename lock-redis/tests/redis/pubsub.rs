@@ -12,11 +12,11 @@ use lock_testkit::RedisServer;
 use lock_testkit::fault::WrongAddress;
 use lock_testkit::support::{TEST_LIMIT, Waiter, acquire, eventually, fixed_claim, soon};
 
-use crate::fixture::{Fixture, LONG, SHORT_LIMIT, manager_config, millis, pool, renewed, requests};
+use crate::fixture::{Fixture, LONG, SHORT_LIMIT, manager_config, millis, pool, renewed, requests, without_lock_delay};
 use crate::waiting::{assert_woken_by_push, subscribers};
 
 fn options(limit: Duration) -> ConnectionOptions {
-    ConnectionOptions::new().with_request_limit(limit).with_poll_interval(TEST_LIMIT)
+    without_lock_delay().with_request_limit(limit).with_poll_interval(TEST_LIMIT)
 }
 
 fn client(url: &str, protocol: &str) -> redis::Client {

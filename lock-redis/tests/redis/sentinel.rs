@@ -5,12 +5,14 @@ use std::sync::Arc;
 
 use lock_core::backend::{Backend, Stop};
 use lock_core::{Effect, ErrorKind, LossReason, Release};
-use lock_redis::{Connection, ConnectionOptions, Reentrant, ReentrantOptions, Token, TokenOptions};
+use lock_redis::{Connection, Reentrant, ReentrantOptions, Token, TokenOptions};
 use lock_testkit::fault::Proxy;
 use lock_testkit::support::{acquire, acquire_with_retries, eventually, fixed_claim, soon};
 use lock_testkit::{RedisSentinel, RedisServer};
 
-use crate::fixture::{LONG, SHORT_LIMIT, fixed, key_of, long_limit, millis, renewed, replace_master, start_sentinel};
+use crate::fixture::{
+    LONG, SHORT_LIMIT, fixed, key_of, long_limit, millis, renewed, replace_master, start_sentinel, without_lock_delay,
+};
 
 async fn connect(redis: &RedisSentinel) -> Connection {
     let master = format!("redis://{}", RedisSentinel::NAME);
@@ -235,7 +237,7 @@ async fn silent_sentinels_and_one_with_a_wrong_answer_do_not_matter() {
     let assert_lock_works = async || {
         let master = format!("redis://{}", RedisSentinel::NAME);
         // Without a majority, the client waits half of this timeout for silent sentinels.
-        let options = ConnectionOptions::new().with_request_limit(SHORT_LIMIT * 2);
+        let options = without_lock_delay().with_request_limit(SHORT_LIMIT * 2);
         let connection = Connection::connect_sentinel(&redis.urls(), &master, options).await.unwrap();
         let backend = Token::from_connection(connection, TokenOptions::new()).await.unwrap();
         let grant = acquire(&backend, &fixed_claim("a", millis(5_000))).await;

@@ -11,7 +11,7 @@ use lock_testkit::support::{acquire_with_retries, eventually, fixed_claim, soon}
 use lock_testkit::{RedisSentinel, RedisServer};
 
 use crate::failovers::name_master;
-use crate::fixture::{LONG, in_time, long_limit, start_sentinel};
+use crate::fixture::{LONG, in_time, long_limit, start_sentinel, without_lock_delay};
 use crate::idle::listen;
 
 const LIMIT: Duration = Duration::from_millis(600);
@@ -92,7 +92,7 @@ async fn the_client_stays_with_its_master_until_the_sentinels_name_another() {
     let (redis, other) = (start_sentinel(), RedisServer::start().unwrap());
     let cases: [(_, fn(&Proxy)); 2] = [("down", shut), ("silent", Proxy::black_hole)];
     let holders = join_all(cases.map(async |(name, fault)| {
-        let holder = Holder::new(&redis, name, ConnectionOptions::new().with_request_limit(LIMIT)).await;
+        let holder = Holder::new(&redis, name, without_lock_delay().with_request_limit(LIMIT)).await;
         let _listener = listen(&holder.connection, name).await;
         holder.sentinels.iter().for_each(fault);
         holder.stall().await;
@@ -119,7 +119,7 @@ async fn the_client_stays_with_its_master_until_the_sentinels_name_another() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_client_does_not_wait_until_silent_sentinels_have_timed_out() {
     let redis = start_sentinel();
-    let options = ConnectionOptions::new().with_request_limit(LIMIT).with_connect_limit(LONG * 100);
+    let options = without_lock_delay().with_request_limit(LIMIT).with_connect_limit(LONG * 100);
     let holder = Holder::new(&redis, "a", options).await;
     holder.sentinels.iter().for_each(Proxy::black_hole);
     let logins = holder.master.count("CLIENT");
@@ -155,7 +155,7 @@ async fn a_master_that_was_replaced_without_knowing_it_is_not_used() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_that_the_sentinels_have_replaced_is_not_even_asked() {
     let (redis, unreachable) = (start_sentinel(), RedisServer::start().unwrap());
-    let options = ConnectionOptions::new().with_request_limit(LIMIT).with_connect_limit(LIMIT);
+    let options = without_lock_delay().with_request_limit(LIMIT).with_connect_limit(LIMIT);
     let holder = Holder::new(&redis, "a", options).await;
     unreachable.kill().unwrap();
     name_master(redis.sentinels(), &unreachable);

@@ -26,7 +26,7 @@ impl Node {
             return None;
         }
         self.holder = Some(claim);
-        Some(Reading { last: self.last, time: now + self.ahead })
+        Some(Reading { last: self.last, time: now + self.ahead, delay_end: None })
     }
 
     fn mint(&mut self, claim: u32, token: u64) -> bool {
@@ -219,7 +219,7 @@ fn without_the_condition_in_mint_the_later_holder_can_have_the_smaller_token() {
 
 #[test]
 fn a_repeated_claim_keeps_its_token_unless_another_claim_has_stored_a_greater_one() {
-    let reading = |last| Reading { last, time: 1_000 };
+    let reading = |last| Reading { last, time: 1_000, delay_end: None };
     assert_eq!(proposal(&[reading(0), reading(0)], None), 1_000);
     assert_eq!(proposal(&[reading(5_000), reading(0)], None), 5_001);
     assert_eq!(proposal(&[reading(5_000), reading(4_000)], Some(5_000)), 5_000);

@@ -87,7 +87,7 @@ proptest! {
     #[test]
     fn the_reply_to_a_ballot_is_read_back(last in number(), time in number(), held: Vec<u8>) {
         let vote = parse_vote(&[1, last, time / 1_000_000, time % 1_000_000], None);
-        prop_assert_eq!(vote.unwrap().unwrap(), Reading { last, time });
+        prop_assert_eq!(vote.unwrap().unwrap(), Reading { last, time, delay_end: None });
         let refusal = parse_vote(&[0, time, last], Some(&held)).unwrap().unwrap_err();
         prop_assert_eq!((refusal.waiters, &*refusal.holder.value), (last, &*String::from_utf8_lossy(&held)));
         prop_assert_eq!(refusal.holder.remaining, (time > 0).then(|| Duration::from_millis(time)));

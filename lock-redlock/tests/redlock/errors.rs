@@ -2,13 +2,13 @@
 
 use lock_core::backend::Backend;
 use lock_core::{Effect, Error, ErrorKind};
-use lock_redis::{Connection, ConnectionOptions};
+use lock_redis::Connection;
 use lock_redlock::{Redlock, RedlockOptions};
 use lock_testkit::fault::WrongAddress;
 use lock_testkit::support::fixed_claim;
 use lock_testkit::{RedisNodes, RedisServer};
 
-use crate::fixture::{NEVER, SHORT_TIMEOUT, connect, millis, options};
+use crate::fixture::{NEVER, SHORT_TIMEOUT, connect, millis, options, without_lock_delay};
 
 /// Every URL contains it, and no error may.
 const PASSWORD: &str = "hunter2";
@@ -43,7 +43,7 @@ async fn a_failure_to_connect_names_each_node() {
 
     let silent = WrongAddress::silent().unwrap();
     let urls = [url(&closed[0]), url(unknown), url(&silent)];
-    let config = ConnectionOptions::new().with_request_limit(SHORT_TIMEOUT).with_connect_limit(SHORT_TIMEOUT);
+    let config = without_lock_delay().with_request_limit(SHORT_TIMEOUT).with_connect_limit(SHORT_TIMEOUT);
     let error = Redlock::connect_with(&urls, RedlockOptions::new().with_connection(config)).await.unwrap_err();
     let unanswered = format!("{silent} did not answer within ");
     check(&error, ErrorKind::Unavailable, &[&refused[0], &format!("the host name of {unknown}"), &unanswered]);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use lock_core::backend::Backend;
 use lock_core::{Lease, Locks, Moment, Options};
-use lock_redis::ConnectionOptions;
+use lock_redis::{ConnectionOptions, Risk};
 use lock_redlock::{Redlock, RedlockOptions};
 use lock_testkit::RedisNodes;
 use lock_testkit::fault::{Proxy, Request};
@@ -43,7 +43,7 @@ impl Fixture {
         let urls: Vec<_> =
             self.nodes.iter().zip(&self.proxies).map(|(node, proxy)| node.url_at(proxy.addr())).collect();
         // The request timeout is longer, because calls continue after their round has ended.
-        let connection = ConnectionOptions::new().with_request_limit(limit * 2);
+        let connection = without_lock_delay().with_request_limit(limit * 2);
         let redlock = Redlock::connect_with(&urls, options(limit).with_connection(connection)).await.unwrap();
         self.all_vote(&redlock).await;
         redlock
@@ -88,9 +88,14 @@ impl Fixture {
     }
 }
 
+/// The default options for a server that has just started.
+pub(crate) fn without_lock_delay() -> ConnectionOptions {
+    ConnectionOptions::new().with_accepted(Risk::DataLoss)
+}
+
 /// Options whose only timeout is that per node.
 pub(crate) fn options(limit: Duration) -> RedlockOptions {
-    RedlockOptions::new().with_node_limit(limit).with_connection(ConnectionOptions::new().with_request_limit(NEVER))
+    RedlockOptions::new().with_node_limit(limit).with_connection(without_lock_delay().with_request_limit(NEVER))
 }
 
 /// As `Redlock::connect`, without its timeouts, which a busy machine exceeds.

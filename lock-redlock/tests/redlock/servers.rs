@@ -3,13 +3,13 @@
 
 use lock_core::backend::Backend;
 use lock_core::{Effect, ErrorKind, Release};
-use lock_redis::{Connection, ConnectionOptions};
+use lock_redis::Connection;
 use lock_redlock::Redlock;
 use lock_testkit::fault::Proxy;
 use lock_testkit::support::{eventually, fixed_claim, soon};
 use lock_testkit::{RedisCluster, RedisNodes, RedisServer};
 
-use crate::fixture::{NEVER, SHORT_TIMEOUT, connect, millis, options};
+use crate::fixture::{NEVER, SHORT_TIMEOUT, connect, millis, options, without_lock_delay};
 
 /// With a vote for each name, one server could be a majority.
 #[tokio::test]
@@ -139,7 +139,7 @@ fn a_runtime_that_is_not_driven_does_not_delay_another_runtime() {
     let redlock = running.block_on(async {
         let mut connections = Vec::new();
         for proxy in &proxies {
-            let config = ConnectionOptions::new().with_request_limit(SHORT_TIMEOUT);
+            let config = without_lock_delay().with_request_limit(SHORT_TIMEOUT);
             connections.push(Connection::connect_with(&format!("redis://{}", proxy.addr()), config).await.unwrap());
         }
         Redlock::from_connections(connections, options(millis(5_000))).await.unwrap()

@@ -5,13 +5,12 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use lock_core::backend::{Backend, Renew};
 use lock_core::{Lease, Locks, Release};
-use lock_redis::ConnectionOptions;
 use lock_redlock::{Redlock, RedlockOptions};
 use lock_testkit::fault::Request;
 use lock_testkit::support::{TEST_LIMIT, Waiter, acquire, eventually, fixed_claim, soon};
 use lock_testkit::{RedisNodes, RedisServer};
 
-use crate::fixture::{Fixture, NEVER, SHORT_TIMEOUT, locks, millis, options};
+use crate::fixture::{Fixture, NEVER, SHORT_TIMEOUT, locks, millis, options, without_lock_delay};
 
 async fn connect(nodes: &RedisNodes, options: RedlockOptions) -> Redlock {
     Redlock::connect_with(nodes.urls(), options).await.unwrap()
@@ -95,7 +94,7 @@ async fn a_waiter_gives_up_a_split_vote_without_waiting_for_a_node_that_is_down(
 async fn a_slow_login_is_awaited_only_if_the_majority_needs_it() {
     let fixture = Fixture::new(3);
     let request_limit = SHORT_TIMEOUT;
-    let connection = ConnectionOptions::new().with_request_limit(request_limit).with_connect_limit(NEVER);
+    let connection = without_lock_delay().with_request_limit(request_limit).with_connect_limit(NEVER);
     let [needed, spare] = [1, 2].map(|node| fixture.proxies[node].when(Request::command("HELLO")).hold_reply());
     let urls = fixture.nodes.iter().zip(&fixture.proxies).map(|(node, proxy)| node.url_at(proxy.addr()));
     let slow_login = async {

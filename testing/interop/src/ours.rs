@@ -47,7 +47,7 @@ async fn connect(strategy: &str, address: &str, lease: Duration) -> Result<Arc<d
     /// Long enough for a busy machine.
     const LIMIT: Duration = Duration::from_secs(10);
 
-    let connection = || ConnectionOptions::new().with_request_limit(LIMIT);
+    let connection = || ConnectionOptions::new().with_accepted(lock_redis::Risk::DataLoss).with_request_limit(LIMIT);
     let redis = || Connection::connect_with(address, connection());
     let redlock = RedlockOptions::new().with_node_limit(LIMIT).with_connection(connection());
     let etcd = EtcdOptions::new().with_request_limit(LIMIT);

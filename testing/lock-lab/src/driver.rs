@@ -23,14 +23,17 @@ pub use self::processes::Processes;
 pub use self::program::Program;
 
 /// The scenarios that are played with drivers, in the order in which reports show them.
-pub const SCENARIOS: [&str; 19] = [
-    "S01", "S04", "S07", "S07+f", "S11", "S12", "S18", "S19", "S28", "S29", "S30", "S31", "S33", "S36", "S52", "S59",
-    "S67", "S68", "S69",
+pub const SCENARIOS: [&str; 21] = [
+    "S01", "S04", "S07", "S07+f", "S11", "S12", "S18", "S19", "S28", "S29", "S30", "S31", "S33", "S36", "S36reach",
+    "S40flush", "S52", "S59", "S67", "S68", "S69",
 ];
 
 /// These scenarios change the exit code only if they break the lock, and not if they cannot be judged. Users have lines
 /// with `--allow` from releases without them, so every further scenario belongs here too.
-pub const FAIL_ONLY_IF_BROKEN: [&str; 5] = ["S12", "S28", "S30", "S68", "S69"];
+pub const FAIL_ONLY_IF_BROKEN: [&str; 7] = ["S12", "S28", "S30", "S36reach", "S40flush", "S68", "S69"];
+
+/// Our locks survive these faults by steps that no published algorithm has, so they fail no driver.
+pub(crate) const BEYOND_THE_ALGORITHMS: [&str; 2] = ["S36reach", "S40flush"];
 
 /// A lease whose end a scenario waits for. Both leases are whole seconds, because many locks count in seconds.
 pub(crate) const SHORT_LEASE: Duration = Duration::from_secs(2);

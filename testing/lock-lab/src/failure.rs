@@ -54,6 +54,7 @@ impl NotPlayable {
     pub(crate) const NO_EXPIRY: Self = Self("the lock does not end with its lease");
     pub(crate) const NO_LEASE: Self = Self("the lock ends with its connection, and this fault is about a lease");
     pub(crate) const ENDS_WITH_SESSION: Self = Self("this store removes the entries of a session by itself");
+    pub(crate) const OTHER_STORE: Self = Self("the lock is not kept in Redis");
     pub(crate) const NO_RELEASE: Self = Self("with a lease of 2 s, the release sends nothing and the lock stays held");
     pub(crate) const NO_ROW: Self = Self("no row of any table contains the name of the lock");
     pub(crate) const NO_ANSWER: Self = Self("the driver was still waiting for its store, and did not answer `try`");

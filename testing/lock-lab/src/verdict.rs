@@ -6,7 +6,7 @@ mod remedy;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::driver::{Driver, FAIL_ONLY_IF_BROKEN, SCENARIOS};
+use crate::driver::{BEYOND_THE_ALGORITHMS, Driver, FAIL_ONLY_IF_BROKEN, SCENARIOS};
 use crate::failure::NotPlayable;
 use crate::matrix::Cell;
 use crate::scenario::{Expected, Observed, Outcome, Scenario, catalogue};
@@ -97,6 +97,9 @@ impl Verdict {
         verdict.fix.extend(cause::without_fault(driver).map(|why| entry(NO_FAULT, "no fault at all", why, true)));
         for scenario in SCENARIOS.map(|id| catalogue::find(id).expect("the catalogue has the faults for drivers")) {
             let id = scenario.id;
+            if BEYOND_THE_ALGORITHMS.contains(&id) && !Kind::REDIS(Kind::Driver(driver.store)) {
+                continue;
+            }
             let is_fixable = is_fixable(scenario, driver);
             let must_be_judged = is_fixable && !FAIL_ONLY_IF_BROKEN.contains(&id);
             let (group, why, counts) = match outcome_of(id) {
@@ -183,7 +186,8 @@ fn is_fixable(scenario: &Scenario, driver: &Driver) -> bool {
         Store::Postgres => Kind::PostgresLease,
         _ => Kind::Token,
     };
-    !matches!(scenario.expect(ours), Expected::Breaks(_) | Expected::Stuck(_))
+    let survives = !matches!(scenario.expect(ours), Expected::Breaks(_) | Expected::Stuck(_));
+    survives && !BEYOND_THE_ALGORITHMS.contains(&scenario.id)
 }
 
 fn limit(id: &str, driver: &Driver) -> Explanation {
@@ -205,6 +209,14 @@ fn limit(id: &str, driver: &Driver) -> Explanation {
             "The server came back empty, and granted the lock again.",
             "Set `appendonly yes` and `appendfsync always`, delay restarts by the longest lease, or use a store with \
              consensus.",
+        ),
+        ("S36reach", _) => Explanation::new(
+            "The server came back empty, and B got the lock before A had noticed.",
+            "Renew each lock as soon as the connection ends, and take no lock until `INFO` shows an uptime of 3 s.",
+        ),
+        ("S40flush", _) => Explanation::new(
+            "The server was flushed, and B got the lock before A had noticed.",
+            "`CLIENT TRACKING ON OPTIN` announces a flush. Then renew each lock at once, and take none for 2 s.",
         ),
         _ => Explanation::new(
             "The lease ended during a pause, and no lock can stop the late write.",

@@ -29,6 +29,8 @@ pub struct Endpoint {
     pub is_migrated: bool,
     /// How a strategy of `lock-redis` connects.
     pub redis: RedisAccess,
+    /// Whether our strategies wait after a Redis has started or lost its data, as they do by default.
+    pub has_lock_delay: bool,
 }
 
 /// A way to connect to Redis. The maps lead from the ports that servers announce to those of their proxies, if any.
@@ -70,6 +72,7 @@ impl Endpoint {
             pooler: false,
             is_migrated: false,
             redis: RedisAccess::Direct,
+            has_lock_delay: false,
         }
     }
 

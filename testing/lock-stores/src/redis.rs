@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use lock_core::backend::{Backend, Guarantees, async_trait};
 use lock_naive::{BlindDelete, GetSet, SetnxExpire};
-use lock_redis::{Connection, Fair, Reentrant, Token};
+use lock_redis::{Connection, ConnectionOptions, Fair, Reentrant, Risk, Token};
 use lock_redlock::Redlock;
 use redis::cmd;
 
@@ -71,7 +71,8 @@ impl Client for RedisClient {
     /// Checks what the strategies would find only later, or would explain in terms of their own API.
     async fn prepare(&self, urls: &[String], _: &str) -> Result<(), Failure> {
         for url in urls {
-            let server = Connection::connect(url).await?.server();
+            let server =
+                Connection::connect_with(url, ConnectionOptions::new().with_accepted(Risk::DataLoss)).await?.server();
             let Some(info) = Info::read(url).await else { continue };
             if info.field("cluster_enabled") == Some("1") {
                 return Err(format!("redis: {server} is a node of a Redis Cluster; name a single Redis server").into());

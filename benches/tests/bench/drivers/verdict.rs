@@ -23,7 +23,7 @@ fn must_fix(faults: &str, driver: String, causes: &[(&str, &str)]) -> (Run, Valu
 
 fn naive(strategy: &str, causes: &[(&str, &str)]) -> Run {
     let (run, json) = must_fix("", format!(r#"mine="$BENCH" __drive naive-{strategy}"#), causes);
-    assert_eq!(ids(&json, "limits"), ["S07", "S33", "S36"], "{}", run.stdout);
+    assert_eq!(ids(&json, "limits"), ["S07", "S33", "S36", "S36reach", "S40flush"], "{}", run.stdout);
     assert_eq!(ids(&json, "not_tested"), ["S07+f"], "{}", run.stdout);
     run
 }
@@ -49,7 +49,11 @@ fn blind_delete_gets_its_known_flaws_at_the_top_of_the_page_and_in_junit() {
     let headings: Vec<_> = run.stdout.lines().filter(|line| line.starts_with("- ") && line.ends_with(':')).collect();
     let harms: Vec<_> = headings.iter().map(|line| line.split_once(':').unwrap().0).collect();
     assert_eq!(harms, ["- Two holders", "- Two holders", "- Only time is lost"], "{}", run.stdout);
-    assert!(run.stdout.contains("any lease: S07, S33, S36.") && run.stdout.lines().count() <= 36, "{}", run.stdout);
+    assert!(
+        run.stdout.contains("any lease: S07, S33, S36, S36reach, S40flush.") && run.stdout.lines().count() <= 36,
+        "{}",
+        run.stdout
+    );
     assert!(run.file("md").contains("What helps:") && !run.file("md").contains("## Faults"));
     let mut browser = Browser::start();
     for (width, colours) in [(1280, "light"), (360, "dark")] {

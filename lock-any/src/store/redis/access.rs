@@ -1,7 +1,7 @@
 //! What all connections to the servers of one store have in common.
 
 use lock_core::{Login, Secrets};
-use lock_redis::ConnectionOptions;
+use lock_redis::{ConnectionOptions, Risk};
 
 use crate::store::tls::Files;
 use crate::store::url::Url;
@@ -11,15 +11,23 @@ use crate::store::{Limits, secrets};
 pub struct Access {
     pub limits: Limits,
     batches: bool,
+    /// The risks that the URL accepts.
+    pub accepted: Vec<Risk>,
     files: Files,
     /// What the files contained at the start.
     certificates: Login,
 }
 
 impl Access {
-    pub(in crate::store) fn read(files: Files, is_tls: bool, batches: bool, limits: Limits) -> Result<Self, String> {
+    pub(in crate::store) fn read(
+        files: Files,
+        is_tls: bool,
+        batches: bool,
+        accepted: Vec<Risk>,
+        limits: Limits,
+    ) -> Result<Self, String> {
         files.check_scheme(is_tls, "rediss")?;
-        Ok(Self { limits, batches, certificates: secrets::read_certificates(&files)?, files })
+        Ok(Self { limits, batches, accepted, certificates: secrets::read_certificates(&files)?, files })
     }
 
     /// The connection options, with the certificates that were read at the start.
@@ -31,6 +39,8 @@ impl Access {
         if let Some(limit) = self.limits.request {
             options = options.with_request_limit(limit);
         }
+        let accepted = if self.limits.guards_locks { &self.accepted[..] } else { &[Risk::DataLoss, Risk::Evictions] };
+        options = accepted.iter().copied().fold(options, ConnectionOptions::with_accepted);
         options.with_secrets(Secrets::new(self.certificates.clone()))
     }
 

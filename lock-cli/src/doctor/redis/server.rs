@@ -49,6 +49,8 @@ pub(super) struct Server {
     /// How far its clock is ahead of ours, in milliseconds.
     pub(super) clock_ahead: Known<i64>,
     fences: Known<Fences>,
+    /// Whether the URL has `accept=evictions`.
+    accepts_evictions: bool,
 }
 
 impl Server {
@@ -69,6 +71,7 @@ impl Server {
             save: setting(&mut connection, "save").await,
             clock_ahead: time.map(|(seconds, micros)| seconds * 1_000 + micros / 1_000 - (asked + answered) / 2),
             fences,
+            accepts_evictions: access.accepted.contains(&lock_redis::Risk::Evictions),
         })
     }
 
@@ -159,8 +162,12 @@ impl Server {
                 let meaning = "nothing is evicted now, but a memory limit would let Redis delete held locks";
                 Finding::note("eviction", found("without a limit"), meaning).fix("set maxmemory-policy noeviction")
             }
+            (_, true) if self.accepts_evictions => {
+                let meaning = "a full server deletes held locks, which the URL accepts";
+                Finding::note("eviction", found("with a limit"), meaning).unless("it is evicted")
+            }
             (_, true) => {
-                let meaning = "a full server deletes locks while they are held, and other clients get them";
+                let meaning = "a full server deletes held locks, so clients refuse it once it is nearly full";
                 let finding = Finding::danger("eviction", found("with a limit"), meaning).unless("it is evicted");
                 finding.fix("set maxmemory-policy noeviction, or keep the locks in another Redis")
             }
@@ -172,7 +179,7 @@ impl Server {
 
         let effect = match place {
             Place::InRedlock => "this node forgets its votes, so two clients may each get a majority",
-            _ => "all locks are free, although their holders still work",
+            _ => "all locks are free, although a holder that is cut off still works",
         };
         if self.info.one_of(&["aof_enabled"], &["0", "1"])? == "0" {
             // Redis saves a snapshot when it is stopped on purpose.
@@ -339,8 +346,16 @@ mod tests {
     fn findings(info: &str) -> Vec<Finding> {
         let (info, refused) = (Info { text: Ok(info.replace(' ', "\r\n")) }, || "refused".to_owned());
         let (appendfsync, save, clock_ahead, fences) = (Err(refused()), Err(refused()), Err(refused()), Err(refused()));
-        Server { info, appendfsync, no_fsync_on_rewrite: Err(refused()), save, clock_ahead, fences }
-            .findings(Place::Alone)
+        Server {
+            info,
+            appendfsync,
+            no_fsync_on_rewrite: Err(refused()),
+            save,
+            clock_ahead,
+            fences,
+            accepts_evictions: false,
+        }
+        .findings(Place::Alone)
     }
 
     #[test]

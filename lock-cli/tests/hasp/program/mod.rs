@@ -45,8 +45,23 @@ pub(crate) fn program(name: &str) -> Command {
     command
 }
 
-/// `hasp` with these arguments, separated by spaces, and without standard input.
+/// `hasp` with these arguments, separated by spaces, and without standard input. A private Redis has just started, so
+/// its URL skips the lock delay.
 pub(crate) fn hasp(store: &str, arguments: &str) -> Command {
+    with_exact_url(&without_lock_delay(store), arguments)
+}
+
+pub(crate) fn without_lock_delay(store: &str) -> String {
+    let is_private = ["127.0.0.1:", "localhost:", "redis.sock"].iter().any(|address| store.contains(address));
+    let is_clean = store.bytes().all(|byte| byte.is_ascii_graphic());
+    if store.starts_with("red") && is_private && is_clean && !store.contains("accept=") {
+        format!("{store}{}accept=data-loss", if store.rsplit(',').next().unwrap().contains('?') { '&' } else { '?' })
+    } else {
+        store.to_owned()
+    }
+}
+
+pub(crate) fn with_exact_url(store: &str, arguments: &str) -> Command {
     for path in [HASP, env::temp_dir().to_str().unwrap()] {
         assert!(!arguments.contains(path), "a path may contain spaces, so pass it with `arg`: {arguments}");
     }

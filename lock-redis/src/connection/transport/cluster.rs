@@ -27,15 +27,17 @@ use tokio::sync::Notify;
 use futures_util::future::{BoxFuture, join_all};
 use futures_util::stream::{self, StreamExt};
 use lock_core::Moment;
+use lock_core::backend::DoubtSignal;
 use lock_core::backend::wait::Turn;
 use redis::{Client, Cmd, ConnectionInfo, FromRedisValue, Pipeline, RedisResult, ServerError, Value};
 
-use self::slots::{master_in, slot_of};
+use self::slots::{Slots, master_in, slot_of};
 use self::topology::Topology;
 use self::watch::Watch;
 use crate::connection::options::ConnectionOptions;
 use crate::connection::subscriptions::{PubSubNode, PubSubReply, Subscriptions};
 use crate::connection::transport::dedicated::{DedicatedSocket, Purpose};
+use crate::connection::transport::durability::Durability;
 use crate::connection::transport::failovers::{self, Failovers};
 use crate::connection::transport::multiplexed::Multiplexed;
 use crate::connection::transport::reconnector::Server;
@@ -70,6 +72,7 @@ pub(crate) struct Cluster {
     confirmed: Notify,
     watch: Watch,
     pub(super) failovers: Failovers,
+    pub(super) doubt: DoubtSignal,
 }
 
 struct Node {
@@ -105,6 +108,7 @@ impl Cluster {
             confirmed: Notify::new(),
             watch: Watch::new(),
             failovers: Failovers::default(),
+            doubt: DoubtSignal::new(),
         })
     }
 
@@ -238,6 +242,15 @@ impl Cluster {
         self.failovers.since(sent_at, slot).is_some() && self.topology().former.contains(address)
     }
 
+    /// The end of the lock delay on the master of `slot`. Fails if that is about to evict keys.
+    pub(crate) async fn lock_delay(&self, slot: u16) -> Result<Option<Moment>, Failure> {
+        let node = {
+            let topology = self.topology();
+            master_in(&topology.masters, slot).and_then(|master| topology.nodes.get(master)).cloned()
+        };
+        if let Some(node) = node { node.requests.lock_delay().await } else { Ok(None) }
+    }
+
     /// A dedicated connection to the node that has `key`.
     pub(crate) async fn dedicated(&self, key: &str, purpose: Purpose) -> Result<DedicatedSocket, Failure> {
         self.catch_up().await?;
@@ -317,13 +330,15 @@ impl Cluster {
             return Ok(Arc::clone(node));
         }
         let client = client_at(&self.settings, address)?;
-        let multiplexed = |client: Client, subscriptions| {
-            Multiplexed::new(Server::At(client), &self.options, subscriptions).with_any_role()
+        let multiplexed = |client: Client, subscriptions, doubt| {
+            let durability = Durability::of_node(&self.options, doubt);
+            Multiplexed::new(Server::At(client), &self.options, subscriptions, durability).with_any_role()
         };
         let node = Arc::new(Node {
-            requests: Arc::new(multiplexed(client.clone(), Arc::default())),
-            pushes: multiplexed(client, Arc::clone(&self.subscriptions)),
+            requests: Arc::new(multiplexed(client.clone(), Arc::default(), self.doubt.clone())),
+            pushes: multiplexed(client, Arc::clone(&self.subscriptions), DoubtSignal::new()),
         });
+        node.choose_marker(address, &topology.masters);
         topology.nodes.insert(address.clone(), Arc::clone(&node));
         Ok(node)
     }
@@ -334,6 +349,18 @@ impl Cluster {
 }
 
 impl Node {
+    /// Gives a master the first marker that lies in its slots, so that all clients choose the same one. The marker is
+    /// the fence of a test lock that is never taken.
+    fn choose_marker(&self, address: &Address, masters: &[Slots]) {
+        const CANDIDATES: u32 = 100_000;
+
+        if masters.iter().any(|slots| slots.master == *address) {
+            let mut keys = (0..CANDIDATES).map(|number| format!("hasp-fence:{{hasp-probe-{number}}}"));
+            let key = keys.find(|key| master_in(masters, slot(key)) == Some(address));
+            key.iter().for_each(|key| self.requests.reconnector.durability.set_marker(key));
+        }
+    }
+
     /// Sends a request for a slot that is being moved to this node.
     async fn ask(&self, command: &Cmd, limit: Duration) -> Result<Value, Failure> {
         let mut pipeline = Pipeline::with_capacity(2);

@@ -36,12 +36,13 @@ impl Failovers {
 
     /// The last failover of `slot`, if it came after `sent_at`.
     pub(crate) fn since(&self, sent_at: Moment, slot: u16) -> Option<Moment> {
-        let log = self.0.borrow();
-        let mut later = log.iter().rev().take_while(|failover| sent_at < failover.at);
-        later.find(|failover| failover.slots.contains(&slot)).map(|failover| failover.at)
+        self.last(slot).filter(|at| sent_at < *at)
     }
 
-    #[cfg(feature = "deadpool")]
+    pub(crate) fn last(&self, slot: u16) -> Option<Moment> {
+        self.0.borrow().iter().rfind(|failover| failover.slots.contains(&slot)).map(|failover| failover.at)
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.0.borrow().is_empty()
     }

@@ -16,7 +16,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, Either, FutureExt, join};
 use lock_core::Moment;
 use lock_core::backend::{RequestLimit, timeout};
 use redis::{RedisError, Value};
@@ -29,6 +29,7 @@ use crate::connection::subscriptions::{PubSubReply, Subscriptions};
 use crate::connection::transport::attempts::Attempts;
 use crate::connection::transport::current_socket::CurrentSocket;
 use crate::connection::transport::dedicated::Purpose;
+use crate::connection::transport::durability::Durability;
 use crate::connection::transport::failovers;
 use crate::connection::transport::reconnector::{Reconnector, Server};
 use crate::connection::transport::refusals::Refusals;
@@ -60,10 +61,15 @@ pub(crate) struct Multiplexed {
 }
 
 impl Multiplexed {
-    pub(crate) fn new(server: Server, options: &ConnectionOptions, subscriptions: Arc<Subscriptions>) -> Self {
+    pub(crate) fn new(
+        server: Server,
+        options: &ConnectionOptions,
+        subscriptions: Arc<Subscriptions>,
+        durability: Durability,
+    ) -> Self {
         let permits = options.pinned_connections.min(Semaphore::MAX_PERMITS);
         Self {
-            reconnector: Arc::new(Reconnector::new(server, options, CurrentSocket::new(subscriptions))),
+            reconnector: Arc::new(Reconnector::new(server, options, CurrentSocket::new(subscriptions), durability)),
             attempts: Attempts::new(options),
             refusals: Refusals::default(),
             needs_master: true,
@@ -119,12 +125,23 @@ impl Multiplexed {
         let (mut connection, _in_flight) = socket.authenticated.for_request();
         // Pinned here, so that passing the future on does not copy it.
         let request = pin!(request.on(&mut connection));
+        let request = pin!(match self.reconnector.durability.reading(socket) {
+            None => Either::Left(request),
+            Some(reading) => Either::Right(Box::pin(join(reading, request).map(|((), answer)| answer))),
+        });
         let answer = pin!(with_time_left(self.limit(), left, limit, request));
         if self.needs_master && !socket.is_master() {
             // Boxed, to keep this future small for the usual request.
             return Box::pin(self.observe(socket, socket.if_master(answer))).await;
         }
         self.observe(socket, answer).await
+    }
+
+    /// The end of the lock delay, for a grant that has just arrived. Fails if the server is about to evict keys.
+    pub(crate) async fn lock_delay(&self) -> Result<Option<Moment>, Failure> {
+        let limit = || self.limit().grown().unwrap_or_else(|| self.options().request_limit);
+        let delay = self.reconnector.durability.lock_delay(self.trusted(), limit).await;
+        delay.map_err(|failure| failure.at(&self.server().name()))
     }
 
     /// Sends a pub/sub command. Connects only to subscribe: a lost connection has no subscriptions to end or to check.
@@ -282,6 +299,7 @@ impl Multiplexed {
         if answer.is_ok() && self.reconnector.is_replaced(socket) {
             return Err(failovers::replaced().at(&socket.server));
         }
+        self.reconnector.durability.note_answer(&answer);
         if from_replica(&answer) {
             if socket.is_older_than(RECONNECT_AFTER) {
                 tracing::debug!(server = &*socket.server, "the server is now a replica; reconnecting");

@@ -9,13 +9,15 @@ use lock_core::Moment;
 use lock_core::backend::RequestLimit;
 use lock_core::cli::NO_DANGER;
 use redis::aio::SendError;
-use redis::{AsyncConnectionConfig, Client, Role};
+use redis::{AsyncConnectionConfig, Client, PushInfo, PushKind, Role};
+use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use crate::connection::liveness::Liveness;
 use crate::connection::options::ConnectionOptions;
 use crate::connection::transport::authenticated_socket::AuthenticatedSocket;
 use crate::connection::transport::current_socket::CurrentSocket;
+use crate::connection::transport::durability::Durability;
 use crate::connection::transport::failovers::ALL_SLOTS;
 use crate::connection::transport::sentinel::Sentinels;
 use crate::connection::transport::sentinel::last_master::LastMaster;
@@ -59,6 +61,7 @@ pub(crate) struct Reconnector {
     pub(crate) options: ConnectionOptions,
     pub(crate) current_socket: CurrentSocket<SharedSocket>,
     pub(crate) limit: RequestLimit,
+    pub(crate) durability: Arc<Durability>,
     master: Mutex<Option<NamedMaster>>,
     last_master: Mutex<Option<LastMaster>>,
 }
@@ -76,6 +79,7 @@ impl Reconnector {
         server: Server,
         options: &ConnectionOptions,
         current_socket: CurrentSocket<SharedSocket>,
+        durability: Durability,
     ) -> Self {
         let limit = RequestLimit::new(options.request_limit, options.has_default_request_limit());
         Self {
@@ -83,6 +87,7 @@ impl Reconnector {
             options: options.clone(),
             current_socket,
             limit,
+            durability: Arc::new(durability),
             master: Mutex::default(),
             last_master: Mutex::default(),
         }
@@ -131,7 +136,7 @@ impl Reconnector {
         let reconnector = Arc::clone(self);
         let old = old.map_or_default(Arc::downgrade);
         Box::pin(async move {
-            let socket = match &reconnector.server {
+            let mut socket = match &reconnector.server {
                 Server::At(client) => reconnector.open(client.clone(), limit).await?,
                 Server::Under(sentinels) => reconnector.open_master(sentinels, &old, limit).await?,
             };
@@ -146,6 +151,10 @@ impl Reconnector {
             if master.as_ref().is_some_and(|ours| ours.name != socket.server) {
                 return Err(no_longer_named(&socket.server));
             }
+            // Weak, because the socket's task keeps this closure, and a reading in flight may keep that task.
+            let durability = Arc::downgrade(&reconnector.durability);
+            socket.liveness.on_end(move || durability.upgrade().iter().for_each(|known| known.note_disconnection()));
+            reconnector.durability.mark_flushes(&mut socket);
             reconnector.current_socket.put(socket, &old);
             Ok(())
         })
@@ -221,12 +230,26 @@ impl Reconnector {
     async fn open(&self, client: Client, limit: Duration) -> Result<SharedSocket, Failure> {
         let liveness = Arc::new(Liveness::default());
         let pushes = self.current_socket.pushes(&liveness);
-        let config = AsyncConnectionConfig::new().set_pipeline_buffer_size(QUEUE).set_push_sender(move |push| {
-            pushes.take(push);
+        let durability = Arc::downgrade(&self.durability);
+        let flushed = Arc::new(Notify::new());
+        let announced = Arc::clone(&flushed);
+        let take = move |push: PushInfo| {
+            if push.kind == PushKind::Invalidate {
+                durability.upgrade().iter().for_each(|known| known.note_flush());
+                announced.notify_one();
+            } else {
+                pushes.take(push);
+            }
             Ok::<_, SendError>(())
-        });
-        let authenticated = self.log_in(&client, config, limit).await?;
-        Ok(SharedSocket::new(authenticated, liveness, client, &self.options))
+        };
+        let config = AsyncConnectionConfig::new().set_pipeline_buffer_size(QUEUE).set_push_sender(take);
+        let mut authenticated = self.log_in(&client, config, limit).await?;
+        // With OPTIN the server tracks no key, and announces only a flush.
+        let mut tracking = redis::cmd("CLIENT");
+        tracking.arg("TRACKING").arg("ON").arg("OPTIN").set_no_response(true);
+        let sent = tracking.exec_async(&mut authenticated.connection).await;
+        sent.map_err(|error| failed_login(error.into(), &client))?;
+        Ok(SharedSocket::new(authenticated, liveness, flushed, client, &self.options))
     }
 
     /// Opens a socket and sets its client name. If this fails, no request for a lock has been sent.
@@ -247,8 +270,7 @@ impl Reconnector {
             self.limit.note_login(began.elapsed());
             Ok(authenticated)
         };
-        let at = |failure: Failure| failure.before_sending().at(&address::name(client.get_connection_info().addr()));
-        logging_in.await.map_err(at)
+        logging_in.await.map_err(|failure| failed_login(failure, client))
     }
 
     /// The failure for a request that got no connection within `limit`.
@@ -263,6 +285,10 @@ impl Reconnector {
         };
         Failure::from(cause).before_sending().at(&self.server.name())
     }
+}
+
+fn failed_login(failure: Failure, client: &Client) -> Failure {
+    failure.before_sending().at(&address::name(client.get_connection_info().addr()))
 }
 
 fn no_longer_named(server: &str) -> Failure {

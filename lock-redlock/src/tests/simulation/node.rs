@@ -125,7 +125,7 @@ impl Node {
         }
         let (last, _minter) = self.fence;
         let time = ((EPOCH + now) / 1_000).unsigned_abs();
-        let reading = Reading { last, time };
+        let reading = Reading { last, time, delay_end: None };
         Some(Answer { round: self.entry.map_or(0, |entry| entry.round), reading })
     }
 

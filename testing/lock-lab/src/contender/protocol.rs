@@ -177,6 +177,8 @@ pub(crate) struct Limits {
     pub(crate) pooler: bool,
     /// The port of a private sentinel, which it asks for its Redis.
     pub(crate) sentinel: Option<u16>,
+    /// Whether it waits after a Redis has started or lost its data.
+    pub(crate) has_lock_delay: bool,
 }
 
 /// The answer to a command.

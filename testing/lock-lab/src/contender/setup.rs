@@ -43,6 +43,7 @@ impl Setup {
             replicas: None,
             pooler: false,
             sentinel: None,
+            has_lock_delay: false,
         };
         Self {
             limits,
@@ -100,6 +101,12 @@ impl Setup {
     /// Connects to the master that the private sentinel at this port names, without a proxy.
     pub(crate) const fn with_sentinel(mut self, port: u16) -> Self {
         self.limits.sentinel = Some(port);
+        self
+    }
+
+    /// Keeps the lock delay of Redis. Other scenarios skip it, because their servers have just started.
+    pub(crate) const fn with_lock_delay(mut self) -> Self {
+        self.limits.has_lock_delay = true;
         self
     }
 

@@ -87,6 +87,7 @@ fn why_not(id: &str, driver: &Driver) -> Option<NotPlayable> {
         _ if !SCENARIOS.contains(&id) => Some(NotPlayable::UNKNOWN_LOCK),
         "S07" | "S07+f" | "S18" | "S19" | "S29" | "S31" if driver.found.has_no_lease() => Some(NotPlayable::NO_LEASE),
         "S30" | "S69" if driver.found.ends_with_connection => Some(NotPlayable::NO_LEASE),
+        "S36reach" | "S40flush" if !Kind::REDIS(Kind::Driver(driver.store)) => Some(NotPlayable::OTHER_STORE),
         "S12" | "S69" if Kind::CONSENSUS(Kind::Driver(driver.store)) => Some(NotPlayable::ENDS_WITH_SESSION),
         _ => None,
     }
@@ -129,4 +130,18 @@ async fn next_request(client: &Contender, earlier: u64, limit: Duration) {
         }
     };
     within(limit, sent).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::strategy::kind::Store;
+
+    #[test]
+    fn only_a_driver_on_redis_meets_a_redis_that_loses_its_data() {
+        for id in crate::driver::BEYOND_THE_ALGORITHMS {
+            let why_not = |store| why_not(id, &Driver::of_shell("mine", store, "true"));
+            assert_eq!([Store::Nodes, Store::Etcd].map(why_not), [None, Some(NotPlayable::OTHER_STORE)]);
+        }
+    }
 }

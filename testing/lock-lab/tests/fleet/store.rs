@@ -170,7 +170,8 @@ impl Client {
             return strategy.backend(&self.endpoint()).await;
         }
         // The lab's Redlock waits for half a second, whatever the endpoint says.
-        let connection = ConnectionOptions::new().with_request_limit(self.limit);
+        let connection =
+            ConnectionOptions::new().with_accepted(lock_redis::Risk::DataLoss).with_request_limit(self.limit);
         let options = RedlockOptions::new().with_node_limit(self.limit).with_connection(connection);
         Ok(Arc::new(Redlock::connect_with(&self.urls, options).await?))
     }

@@ -57,9 +57,14 @@ fn naive(at: &Endpoint) -> NaiveOptions {
     at.limited(NaiveOptions::new(), NaiveOptions::with_request_limit)
 }
 
+pub(super) fn connection_options(at: &Endpoint) -> ConnectionOptions {
+    let options = at.limited(ConnectionOptions::new(), ConnectionOptions::with_request_limit);
+    if at.has_lock_delay { options } else { options.with_accepted(lock_redis::Risk::DataLoss) }
+}
+
 /// Connects in the way that the endpoint names.
 pub async fn connection(at: &Endpoint) -> Result<Connection> {
-    let options = || at.limited(ConnectionOptions::new(), ConnectionOptions::with_request_limit);
+    let options = || connection_options(at);
     let through = |ports: HashMap<u16, u16>| {
         options().with_address_map(move |host, port| (host.into(), *ports.get(&port).unwrap_or(&port)))
     };
@@ -136,7 +141,7 @@ pub fn reentrant(at: &Endpoint) -> ReentrantOptions {
 
 /// The timeout for each node is long, because the machine may be busy.
 pub async fn redlock(at: &Endpoint) -> Result<Redlock> {
-    let connection = at.limited(ConnectionOptions::new(), ConnectionOptions::with_request_limit);
+    let connection = connection_options(at);
     let mut options = RedlockOptions::new().with_connection(connection);
     options.node_limit = (!at.has_default_limit).then_some(Duration::from_millis(500));
     Redlock::connect_with(&at.urls, options).await

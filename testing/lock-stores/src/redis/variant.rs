@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use lock_core::backend::Backend;
-use lock_redis::{Connection, ConnectionOptions, Token, TokenOptions};
+use lock_redis::{Connection, Token, TokenOptions};
 
-use super::connect::pool;
+use super::connect::{connection_options, pool};
 use crate::kind::Kind;
 use crate::strategy::Strategy;
 
@@ -16,7 +16,7 @@ pub fn unfenced_token() -> Strategy {
     let summary = "as redis-token, without fencing tokens";
     Strategy::new("redis-token-unfenced", "hasp-Token-unfenced", summary, Kind::Token).with_connect(|at| {
         async {
-            let options = at.limited(ConnectionOptions::new(), ConnectionOptions::with_request_limit);
+            let options = connection_options(at);
             let connection = Connection::connect_with(&at.urls[0], options).await?;
             let options = TokenOptions::new().without_fencing();
             Ok(Arc::new(Token::from_connection(connection, options).await?) as Arc<dyn Backend>)
@@ -31,7 +31,7 @@ pub fn token_over_a_pool() -> Strategy {
     let summary = "as redis-token, over a pool of 16";
     Strategy::new("redis-token-pool", "hasp-Token-pool", summary, Kind::Token).with_connect(|at| {
         async {
-            let options = at.limited(ConnectionOptions::new(), ConnectionOptions::with_request_limit);
+            let options = connection_options(at);
             let connection = Connection::from_pool(pool(&at.urls[0])?, options).await?;
             Ok(Arc::new(Token::from_connection(connection, TokenOptions::new()).await?) as Arc<dyn Backend>)
         }

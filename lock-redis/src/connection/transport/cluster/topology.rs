@@ -212,6 +212,9 @@ impl Cluster {
             for slots in masters.iter().filter(|slots| !earlier.is_empty() && !earlier.contains(&slots.master)) {
                 self.failovers.note(slots.first..=slots.last);
             }
+            if before != masters {
+                topology.nodes.iter().for_each(|(address, node)| node.choose_marker(address, masters));
+            }
             (before, topology.nodes.extract_if(|address, _| !kept.contains(address)).collect())
         };
         // Dropped outside the lock, because closing these connections wakes their waiters.

@@ -25,7 +25,8 @@ impl Client {
         memory: &Memory,
         history: &History,
     ) -> Result<Self, Failure> {
-        let Limits { request, are_default, session, unavailable_after, replicas, pooler, sentinel } = limits;
+        let Limits { request, are_default, session, unavailable_after, replicas, pooler, sentinel, has_lock_delay } =
+            limits;
         let under = |port| RedisAccess::Sentinel(vec![format!("redis://127.0.0.1:{port}")], HashMap::new());
         let endpoint = Endpoint {
             request_limit: request,
@@ -33,6 +34,7 @@ impl Client {
             session: (!are_default).then_some(session),
             replicas,
             pooler,
+            has_lock_delay,
             redis: sentinel.map_or(RedisAccess::Direct, under),
             ..Endpoint::new(urls, memory)
         };

@@ -2,10 +2,11 @@ use futures_util::FutureExt;
 use lock_testkit::RedisServer;
 use lock_testkit::history::Anomaly;
 
-use super::servers::Servers;
+use super::servers::{Servers, while_holder_listens};
 use crate::contender::protocol::Answer;
 use crate::contender::setup::STEP_LIMIT;
 use crate::failure::Failure;
+use crate::replicas;
 use crate::scenario::Expected::{Breaks, Holds};
 use crate::scenario::case::Case;
 use crate::scenario::steps::{new_client_tries, take_if_free};
@@ -90,13 +91,13 @@ fn fill(server: &RedisServer, number: u32) -> Result<bool, Failure> {
     }
 }
 
-pub(super) const FLUSH: Scenario = Scenario {
+pub(super) const DELETION: Scenario = Scenario {
     id: "S40",
     name: "deletion by an administrator",
     title: "an administrator deletes the data",
     steps: &[
         "A acquires the lock with a long lease.",
-        "An administrator deletes the lock: with FLUSHALL on every Redis, or its own entry in the other stores.",
+        "An administrator deletes the entry of the lock. (Redlock: on every server.)",
         "B tries to acquire the lock, which A still holds.",
     ],
     breaks_by: &[Anomaly::InLeaseOverlap],
@@ -114,15 +115,17 @@ pub(super) const FLUSH: Scenario = Scenario {
         (Kind::ADVISORY, Breaks("the administrator ends the session of A, which would learn this only from a renewal")),
         (Kind::POSTGRES, Breaks("the server no longer knows A's lock, and A would learn this only from a renewal")),
     ],
-    play: |case| flush(case).boxed(),
+    play: |case| delete(case).boxed(),
 };
 
-async fn flush(case: &Case<'_>) -> Result<(), Failure> {
+async fn delete(case: &Case<'_>) -> Result<(), Failure> {
     let (a, b) = (case.contender("a").await?, case.contender("b").await?);
     a.acquire(case.long()).await?;
     match case.store() {
         store @ (Store::Redis | Store::Nodes) => {
-            case.lab.each_redis(store)?.iter().try_for_each(|server| server.command::<()>(&["FLUSHALL"]))?;
+            for server in case.lab.each_redis(store)? {
+                case.keys_on(server)?.iter().try_for_each(|key| server.command::<()>(&["DEL", key]))?;
+            }
         }
         _ => match b.force_release().await? {
             Answer::Released => {}
@@ -131,4 +134,35 @@ async fn flush(case: &Case<'_>) -> Result<(), Failure> {
     }
     take_if_free(case, &b).await?;
     Ok(())
+}
+
+pub(super) const FLUSH: Scenario = Scenario {
+    id: "S40flush",
+    name: "flush of the server",
+    title: "an administrator runs FLUSHALL",
+    steps: &[
+        "A acquires the lock with a long lease. B is connected, too.",
+        "An administrator runs FLUSHALL. (Redlock: on every server.)",
+        "B tries to acquire the lock.",
+    ],
+    breaks_by: &[Anomaly::InLeaseOverlap],
+    tolerated: &[Anomaly::RawOverlap],
+    needs: &[need::SERVER, need::REDIS.or("this store has no such command; in S40, an administrator deletes the lock")],
+    expected: &[
+        (Kind::NAIVE, Breaks("A would learn of the flush only from a renewal, and B does not wait")),
+        (Kind::REDIS, Holds("the server announces the flush, so A confirms its lock, and B waits for the lock delay")),
+    ],
+    play: |case| flush(case).boxed(),
+};
+
+async fn flush(case: &Case<'_>) -> Result<(), Failure> {
+    let servers = Servers::start(case, &[])?;
+    let _replicas = replicas::start(&servers.faulty.server, case.awaited_replicas()).await?;
+    let (a, b) = (servers.delaying_client(case, "a").await?, servers.delaying_client(case, "b").await?);
+    let held = a.acquire(case.long()).await?;
+    while_holder_listens(case, &a, &held, async {
+        servers.all().try_for_each(|node| node.server.command::<()>(&["FLUSHALL"]))?;
+        take_if_free(case, &b).await
+    })
+    .await
 }

@@ -46,7 +46,7 @@ pub(super) const CUT_EVERYSEC: Scenario = Scenario {
     steps: &[
         "A acquires the lock with a long lease on a Redis with an append-only file. (Redlock: on two of three.)",
         "The server's power fails before A's lock is synced to the disk. (Redlock: one of A's two servers.)",
-        "The server restarts. B can reach every server, and tries to acquire the lock, which A still holds.",
+        "The server restarts, and A cannot reach it. B tries to acquire the lock, which A still holds.",
     ],
     breaks_by: &[Anomaly::InLeaseOverlap],
     tolerated: &[Anomaly::RawOverlap],
@@ -89,7 +89,7 @@ enum Crash {
 async fn play(case: &Case<'_>, fsync: &str, crash: Crash) -> Result<(), Failure> {
     let servers = Servers::start(case, &[("appendonly", "yes"), ("appendfsync", fsync)])?;
     let server = &servers.faulty.server;
-    let _a = servers.holder(case).await?;
+    let _a = servers.holder_that_is_cut_off(case).await?;
     let folder: (String, String) = server.command(&["CONFIG", "GET", "dir"])?;
     // With `everysec`, Redis postpones the write while a sync runs, and answers nevertheless.
     let has_written = || Ok(server.command::<String>(&["INFO", "persistence"])?.contains("aof_buffer_length:0\r"));

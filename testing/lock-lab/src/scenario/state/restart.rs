@@ -4,13 +4,13 @@ use futures_util::FutureExt;
 use lock_stores::adapter::Action;
 use lock_testkit::history::Anomaly;
 
-use super::servers::Servers;
+use super::servers::{Servers, while_holder_listens};
 use crate::contender::setup::Setup;
 use crate::failure::Failure;
 use crate::replicas;
 use crate::scenario::Expected::{Breaks, Holds};
 use crate::scenario::case::Case;
-use crate::scenario::steps::new_client_tries;
+use crate::scenario::steps::{new_client_tries, take_if_free};
 use crate::scenario::{Scenario, need};
 use crate::strategy::kind::Kind;
 use crate::transcript::log_action;
@@ -18,11 +18,12 @@ use crate::transcript::log_action;
 /// redis.io, "Distributed Locks with Redis", "Performance, Crash Recovery and fsync".
 pub(super) const RESTART: Scenario = Scenario {
     id: "S36",
-    name: "restart without persistence",
-    title: "the server restarts without persistence",
+    name: "empty restart, holder cut off",
+    title: "the server restarts without persistence, and the holder does not reach it",
     steps: &[
         "A acquires the lock with a long lease. (Redlock: A reaches two of three servers.)",
         "The server is killed and restarts. A Redis comes back empty. (Redlock: one of A's two servers.)",
+        "A cannot connect to that Redis again.",
         "B can reach every server, and tries to acquire the lock, which A still holds.",
     ],
     breaks_by: &[Anomaly::InLeaseOverlap],
@@ -30,7 +31,10 @@ pub(super) const RESTART: Scenario = Scenario {
     needs: &[need::SERVER],
     expected: &[
         (Kind::KUBERNETES, Holds("the API server keeps nothing itself, and the Lease is in its etcd")),
-        (Kind::ONE_REDIS, Breaks("Redis wrote nothing to the disk, so the server no longer knows A's lock")),
+        (
+            Kind::ONE_REDIS,
+            Breaks("Redis wrote nothing to the disk, so the server no longer knows A's lock, and A cannot learn this"),
+        ),
         (
             Kind::REDLOCKS,
             Breaks("the one server that both majorities share has lost A's lock, and grants the lock to B"),
@@ -49,7 +53,7 @@ async fn restart(case: &Case<'_>) -> Result<(), Failure> {
         let servers = Servers::start(case, &[])?;
         let master = &servers.faulty.server;
         let old_replicas = replicas::start(master, case.awaited_replicas()).await?;
-        let _a = servers.holder(case).await?;
+        let _a = servers.holder_that_is_cut_off(case).await?;
         drop(old_replicas);
         master.restart()?;
         let _replicas = replicas::start(master, case.awaited_replicas()).await?;
@@ -60,6 +64,42 @@ async fn restart(case: &Case<'_>) -> Result<(), Failure> {
     a.acquire(case.long()).await?;
     servers.apply(0, Action::Restart)?;
     new_client_tries(case, &servers.deployment()).await
+}
+
+/// The usual form of S36: the holder's connection ends, and it can connect again.
+pub(super) const RESTART_IN_REACH: Scenario = Scenario {
+    id: "S36reach",
+    name: "restart, holder can reconnect",
+    title: "as S36, but the holder can reach the server",
+    steps: &[
+        "A acquires the lock with a long lease.",
+        "The server is killed, and comes back empty. (Redlock: all three, one after the other.)",
+        "B connects, and tries to acquire the lock.",
+    ],
+    breaks_by: &[Anomaly::InLeaseOverlap],
+    tolerated: &[Anomaly::RawOverlap],
+    needs: &[need::SERVER, need::REDIS.or("this store keeps its locks on disk, or in the process; see S36")],
+    expected: &[
+        (Kind::NAIVE, Breaks("A would learn of the restart only from a renewal, and B does not wait")),
+        (Kind::REDIS, Holds("A confirms its lock when its connection ends, and B waits for the lock delay")),
+    ],
+    play: |case| restart_in_reach(case).boxed(),
+};
+
+async fn restart_in_reach(case: &Case<'_>) -> Result<(), Failure> {
+    let servers = Servers::start(case, &[])?;
+    let master = &servers.faulty.server;
+    let old_replicas = replicas::start(master, case.awaited_replicas()).await?;
+    // The lock delay at A's own start would only cost time.
+    let a = case.contender_at("a", &servers.deployment(), Setup::lenient()).await?;
+    let held = a.acquire(case.long()).await?;
+    drop(old_replicas);
+    while_holder_listens(case, &a, &held, async {
+        servers.all().try_for_each(|node| node.server.restart())?;
+        let _replicas = replicas::start(master, case.awaited_replicas()).await?;
+        take_if_free(case, &*servers.delaying_client(case, "b").await?).await
+    })
+    .await
 }
 
 /// The same page, "delayed restarts".

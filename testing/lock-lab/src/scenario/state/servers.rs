@@ -1,11 +1,18 @@
+use std::time::Duration;
+
 use lock_testkit::RedisServer;
+use lock_testkit::fault::Request;
+use tokio::time::sleep;
 
 use crate::contender::Contender;
+use crate::contender::handles::RemoteHold;
 use crate::contender::setup::Setup;
 use crate::deployment::Deployment;
+use crate::driver::{AFTERMATH, let_run};
 use crate::failure::Failure;
 use crate::lab::Clocked;
 use crate::scenario::case::Case;
+use crate::scenario::requests::count;
 use crate::strategy::kind::Store;
 
 /// Private Redis servers of a scenario, of which one is faulty. Redlock has two more servers.
@@ -57,5 +64,44 @@ impl Servers {
         let a = self.client(case, "a").await?;
         a.acquire(case.long()).await?;
         Ok(a)
+    }
+
+    /// The same, but A cannot connect to the faulty server again once that has ended.
+    pub(super) async fn holder_that_is_cut_off(&self, case: &Case<'_>) -> Result<Contender, Failure> {
+        let a = self.holder(case).await?;
+        a.proxies()[0].refuse_connections();
+        Ok(a)
+    }
+
+    /// A client that reaches every server, and has the lock delay.
+    pub(super) async fn delaying_client(&self, case: &Case<'_>, name: &str) -> Result<Contender, Failure> {
+        case.contender_at(name, &self.deployment(), Setup::lenient().with_lock_delay()).await
+    }
+}
+
+/// Runs `steps`, and records when `holder` reports the loss of its lock meanwhile. It is asked only after it has sent a
+/// request about that lock by itself, because the question might make a driver read the store.
+pub(super) async fn while_holder_listens(
+    case: &Case<'_>,
+    holder: &Contender,
+    held: &RemoteHold,
+    steps: impl Future<Output = Result<(), Failure>>,
+) -> Result<(), Failure> {
+    const PAUSE: Duration = Duration::from_millis(20);
+
+    let_run(AFTERMATH).await;
+    let sent = || count(holder.proxies(), &Request::any().with_part(case.key.clone()));
+    let before = sent();
+    let can_tell = case.driver().is_none_or(|driver| driver.found.has_held);
+    let listening = async {
+        while !(can_tell && sent() > before && held.reports_loss().await?) {
+            sleep(PAUSE).await;
+        }
+        std::future::pending().await
+    };
+    tokio::select! {
+        biased;
+        ended = steps => ended,
+        failed = listening => failed,
     }
 }
