@@ -165,7 +165,10 @@ async fn a_restored_cluster_is_refused_even_if_it_has_the_same_id() {
 
     // A restore with the same peer URLs and token has the same id. It has lost `b`, so its revision is earlier.
     let holder = Etcd::connect_with([url(&proxy)], patient()).await.unwrap();
-    acquire(&holder, &renewed_claim("c", secs(600))).await;
+    // The first request of each refused client still writes there, which must not close the gap.
+    for number in 0..20 {
+        acquire(&holder, &renewed_claim(&format!("c{number}"), secs(600))).await;
+    }
     let held = acquire(&holder, &renewed_claim("b", secs(600))).await;
     assert!(new.inspect(&held.claim.key).await.unwrap().held);
     let named = Etcd::connect_with([url(&proxy)], patient().with_cluster_id(id(&restored).await)).await.unwrap();
