@@ -134,11 +134,11 @@ fn check_options(page: &str, name: &str, defaults: &dyn Debug) {
     assert!(checked > 0, "{page}: no row names a field of {defaults}");
 }
 
-/// How a page writes a value that `Debug` has printed. A page may describe `None` or an empty map in any words.
+/// How a page writes a value that `Debug` has printed. A page may describe `None` or an empty collection in any way.
 fn in_words(value: &str) -> Option<String> {
     let unit = value.trim_start_matches(|c: char| c.is_ascii_digit() || c == '.');
     match (value, unit) {
-        ("None" | "{}", _) => None,
+        ("None" | "{}" | "[]", _) => None,
         ("86400s", _) => Some("a day".to_owned()),
         (_, "s" | "ms") => Some(format!("{} {unit}", value.strip_suffix(unit)?)),
         _ => Some(value.trim_matches('"').to_owned()),
