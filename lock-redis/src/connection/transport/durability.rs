@@ -13,6 +13,8 @@
 //! the server's run id, whose age tells the others when that was. The marker also survives the flush of another
 //! database, which the server announces with the same push.
 //!
+//! A cluster's new master has a new address, so its run id shows nothing. Only `Failovers` delays its grants.
+//!
 //! A *reading* asks for `INFO` and the marker. It travels with a request, so it costs no round trip.
 
 use std::mem;
