@@ -81,6 +81,8 @@ pub enum Remedy {
     RequestLimit,
     /// How long the caller waits for a lock.
     WaitLimit,
+    /// Another attempt after the lock delay, which follows a loss of data.
+    LockDelay,
     /// The length of the lease.
     Ttl,
     /// The prefix of the keys.

@@ -17,6 +17,9 @@ use crate::failure::{HAS_WORKED, for_users};
 /// How long a waiter waits before it first inspects the holder. A scheduled run also checks for its record this often.
 const FIRST_CHECK: Duration = Duration::from_secs(1);
 
+/// Longer than any lock delay.
+const AFTER_LOCK_DELAY: Duration = Duration::from_secs(4);
+
 /// Who waits.
 #[derive(Clone, Copy)]
 pub(crate) enum Waiter<'a> {
@@ -184,7 +187,14 @@ async fn acquire(
         Some(max_wait) => set.acquire_within(max_wait).await,
         None => set.acquire().await,
     };
-    if max_wait.is_some() && !is_standby { acquire(None).await } else { outage::retry(is_standby, acquire).await }
+    if max_wait.is_none() || is_standby {
+        return outage::retry(is_standby, acquire).await;
+    }
+    match acquire(None).await {
+        // The lock delay does not count against `--wait`. In a cluster, connecting has waited for only one master.
+        Err(error) if remedy(&error) == Some(Remedy::LockDelay) => set.acquire_within(AFTER_LOCK_DELAY).await,
+        acquired => acquired,
+    }
 }
 
 /// The timeout of an acquisition, in whole milliseconds because errors name it. If the store might not answer in the

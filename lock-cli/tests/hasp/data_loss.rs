@@ -4,7 +4,7 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use lock_testkit::support::block_until;
-use lock_testkit::{RedisNodes, RedisServer};
+use lock_testkit::{RedisCluster, RedisNodes, RedisServer};
 
 use crate::program::{Running, hasp, outcome, run, with_exact_url};
 
@@ -23,6 +23,28 @@ fn after_a_flush_the_command_is_stopped_and_a_new_process_waits() {
     let next = outcome(&mut with_exact_url(&store, "run k -n -- true"));
     assert_eq!(next.code, 0, "{next:?}");
     assert!(flushed_at.elapsed() >= Duration::from_millis(1_998), "{next:?}");
+}
+
+/// Connecting waits for one master, so at least one of the two keys has its delay afterwards.
+#[test]
+fn the_lock_delay_of_a_cluster_does_not_count_against_a_short_wait() {
+    let cluster = RedisCluster::start().unwrap();
+    cluster.set_automatic_failover(false).unwrap();
+    let store = format!("redis-cluster://{}", cluster[0].addr());
+    let master = |key: &str| cluster.master_of(cluster.slot(&format!("hasp:{key}")).unwrap()).unwrap();
+    assert_eq!(outcome(&mut with_exact_url(&store, "run k -- true")).code, 0);
+    for key in ["a", ["b", "c", "d"].into_iter().find(|key| master(key) != master("a")).unwrap()] {
+        let old = &cluster[master(key)];
+        cluster[master(key) + 3].command::<()>(&["CLUSTER", "FAILOVER", "TAKEOVER"]).unwrap();
+        let role = || old.command::<String>(&["INFO", "replication"]).unwrap();
+        block_until("the master has become a replica", || role().contains("role:slave"));
+        // On a busy machine, a second may be too short for the store's answer.
+        block_until("the command has run", || {
+            let ended = outcome(&mut with_exact_url(&store, &format!("run {key} --wait 1s -- true")));
+            assert!(ended.code != 75 && !ended.messages.contains("lock delay"), "{ended:?}");
+            ended.code == 0
+        });
+    }
 }
 
 /// Makes `server` a cache that is 95 % full. Its data has no ttl, so it evicts nothing yet.

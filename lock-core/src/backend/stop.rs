@@ -32,6 +32,7 @@ pub(crate) struct Notes {
 pub(crate) enum Blocker {
     BeyondLease(String),
     Clash(&'static str),
+    LockDelay,
 }
 
 impl Stop {
@@ -84,6 +85,13 @@ impl Stop {
     /// out, its error has this description.
     pub fn report_clash(&self, entry: Option<&'static str>) {
         self.notes().blocker = entry.map(Blocker::Clash);
+    }
+
+    /// Reports whether the call has the lock, but waits for former holders to stop after a loss of data. If it times out
+    /// meanwhile, its error is `Unavailable`, because no other client has the lock.
+    pub fn report_lock_delay(&self, is_waiting: bool) {
+        self.notes().blocker = is_waiting.then_some(Blocker::LockDelay);
+        self.report_waiting();
     }
 
     /// Reports the token of the holder that an attempt has found. Returns whether the lock has changed hands during

@@ -79,6 +79,11 @@ impl Timeouts {
         let limit = self.own.map_or_else(|| outage_timeout(driver), |own| own.length);
         let error = |kind, message: String| driver.error(kind, "acquire", message).with_key(key);
         match cause {
+            Delay::Contended if matches!(driver.queue.blocker(key), Some(Blocker::LockDelay)) => {
+                let message = format!("the store may have lost data, and its lock delay was not over after {limit:?}");
+                error(ErrorKind::Unavailable, message)
+                    .with_advice(Advice::about(Remedy::LockDelay, "try again in a few seconds"))
+            }
             Delay::Contended => timed_out(driver, key, mode, limit),
             Delay::Queued => {
                 let message =

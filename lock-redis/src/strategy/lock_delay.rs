@@ -61,28 +61,37 @@ impl Admission {
 #[doc(hidden)]
 pub fn wait_out_lock_delay<'a>(
     backend: &'a dyn Backend,
-    mut grant: Grant,
+    grant: Grant,
     end: Moment,
     stop: Option<&'a Stop>,
 ) -> BoxFuture<'a, Result<Option<Grant>>> {
     Box::pin(async move {
-        stop.into_iter().for_each(Stop::report_waiting);
-        loop {
-            let is_last = end.remaining() <= grant.ttl / 3;
-            tokio::select! {
-                biased;
-                Some(()) = OptionFuture::from(stop.map(Stop::fired)) => {
-                    return backend.release(&grant).await.map(|_| None).map_err(after_grant);
-                }
-                () = sleep(end.remaining().min(grant.ttl / 3)) => {}
-            }
-            let renewal = backend.renew(&[Renew::new(&grant, grant.ttl)]).await.pop();
-            grant.sent_at = renewal.expect("each renewal has a result").map_err(after_grant)?.sent_at;
-            if is_last {
-                return Ok(Some(grant));
-            }
-        }
+        stop.inspect(|stop| stop.report_lock_delay(true));
+        let outcome = keep_until(backend, grant, end, stop).await;
+        stop.inspect(|stop| stop.report_lock_delay(false));
+        outcome.map_err(after_grant)
     })
+}
+
+async fn keep_until(
+    backend: &dyn Backend,
+    mut grant: Grant,
+    end: Moment,
+    stop: Option<&Stop>,
+) -> Result<Option<Grant>> {
+    loop {
+        let is_last = end.remaining() <= grant.ttl / 3;
+        tokio::select! {
+            biased;
+            Some(()) = OptionFuture::from(stop.map(Stop::fired)) => return backend.release(&grant).await.map(|_| None),
+            () = sleep(end.remaining().min(grant.ttl / 3)) => {}
+        }
+        let renewal = backend.renew(&[Renew::new(&grant, grant.ttl)]).await.pop();
+        grant.sent_at = renewal.expect("each renewal has a result")?.sent_at;
+        if is_last {
+            return Ok(Some(grant));
+        }
+    }
 }
 
 /// Turns an error of a request about the grant into one of its acquisition.

@@ -40,18 +40,15 @@ pub(crate) fn least_uptime(info: &str) -> Option<Duration> {
 
 /// For how long the server refuses requests after its start. A master of a cluster does (`CLUSTER_WRITABLE_DELAY`).
 pub(crate) fn refuses_after_start(info: &str) -> Duration {
-    if is_in_cluster(info) { Duration::from_secs(2) } else { Duration::ZERO }
+    if field(info, "cluster_enabled") == Some("1") { Duration::from_secs(2) } else { Duration::ZERO }
 }
 
-/// Whether the server has been a replica, or has refused clients while it loaded its data. It does not say until when.
-///
-/// A node of a cluster does not count. A constructor reaches only one master, so the others would delay free locks.
+/// Whether the server has been a replica, or has refused clients while it loaded its data or its cluster was down. It
+/// does not say until when.
 pub(crate) fn has_refused_at_first(info: &str) -> bool {
-    !is_in_cluster(info) && (field(info, "errorstat_LOADING").is_some() || number(info, "second_repl_offset").is_some())
-}
-
-fn is_in_cluster(info: &str) -> bool {
-    field(info, "cluster_enabled") == Some("1")
+    ["errorstat_LOADING", "errorstat_CLUSTERDOWN", "second_repl_offset"]
+        .into_iter()
+        .any(|name| field(info, name).is_some_and(|value| value != "-1"))
 }
 
 /// Whether a server deletes keys to free memory. Every policy but `noeviction` may choose a lock, which has a ttl.
@@ -144,7 +141,7 @@ mod tests {
     fn a_server_shows_whether_its_uptime_includes_refusals() {
         assert!(has_refused_at_first("errorstat_LOADING:count=1") && has_refused_at_first("second_repl_offset:1"));
         assert!(!has_refused_at_first("second_repl_offset:-1"));
-        assert!(!has_refused_at_first("cluster_enabled:1\nsecond_repl_offset:1"));
+        assert!(has_refused_at_first("errorstat_CLUSTERDOWN:count=1"));
         assert_eq!(["cluster_enabled:0", "cluster_enabled:1"].map(|info| refuses_after_start(info).as_secs()), [0, 2]);
     }
 

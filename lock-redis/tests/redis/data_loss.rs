@@ -13,8 +13,8 @@ use lock_core::backend::{Backend, Stop};
 use lock_core::{ErrorKind, LockGuard, LossReason, Moment};
 use lock_redis::{Connection, ConnectionOptions, Fair, FairOptions, Reentrant, ReentrantOptions, Token, TokenOptions};
 use lock_testkit::fault::{Proxy, Request};
-use lock_testkit::support::{TEST_LIMIT, acquire, acquire_with_retries, eventually, fixed_claim, soon};
-use lock_testkit::{RedisSentinel, RedisServer};
+use lock_testkit::support::{TEST_LIMIT, acquire, acquire_with_retries, block_until, eventually, fixed_claim, soon};
+use lock_testkit::{RedisCluster, RedisSentinel, RedisServer};
 
 use crate::fixture::{
     Fixture, LONG, command_after_failover, fixed, key_of, millis, renewed, requests, start_cluster, start_sentinel,
@@ -200,6 +200,61 @@ async fn in_a_cluster_a_flush_delays_the_grants_of_all_clients() {
     });
 }
 
+/// Two names of locks that have different masters, each with the position of its master.
+fn on_two_masters(cluster: &RedisCluster) -> [(&'static str, usize); 2] {
+    let place = |name| (name, cluster.master_of(cluster.slot(&format!("hasp:{name}")).unwrap()).unwrap());
+    let first = place("a");
+    [first, ["b", "c", "d"].map(place).into_iter().find(|other| other.1 != first.1).unwrap()]
+}
+
+async fn in_cluster(cluster: &RedisCluster) -> Arc<dyn Backend> {
+    token(Connection::connect_cluster(cluster.urls(), defaults()).await.unwrap()).await
+}
+
+/// No other client has reached the new master, so only its history shows the failover to a new client.
+#[tokio::test]
+async fn in_a_cluster_a_failover_delays_a_client_that_is_redirected_and_a_new_one() {
+    let cluster = start_cluster();
+    for ((name, master), is_running) in on_two_masters(&cluster).into_iter().zip([true, false]) {
+        let running = Some(in_cluster(&cluster).await).filter(|_| is_running);
+        let at = Moment::now();
+        cluster[master + 3].command::<()>(&["CLUSTER", "FAILOVER", "TAKEOVER"]).unwrap();
+        // This blocks the thread, so that the running client cannot notice the failover yet.
+        let role = || cluster[master].command::<String>(&["INFO", "replication"]).unwrap();
+        block_until("the master has become a replica", || role().contains("role:slave"));
+        let client = if let Some(running) = running { running } else { in_cluster(&cluster).await };
+        acquire_with_retries(&*client, &fixed_claim(name, LONG)).await;
+        assert_has_waited(at, if is_running { "a running client" } else { "a new client" });
+    }
+}
+
+/// A node may have restarted long before its cluster serves again.
+#[tokio::test]
+async fn the_lock_delay_counts_from_the_end_of_a_clusters_outage() {
+    let cluster = start_cluster();
+    for ((name, master), is_running) in on_two_masters(&cluster).into_iter().zip([true, false]) {
+        let (node, claim) = (&cluster[master], fixed_claim(name, LONG));
+        let running = Some(in_cluster(&cluster).await).filter(|_| is_running);
+        if let Some(running) = &running {
+            running.release(&acquire(&**running, &claim).await).await.unwrap();
+        }
+        let is_up = || node.command::<String>(&["CLUSTER", "INFO"]).unwrap().contains("cluster_state:ok");
+        let slot = (cluster.slot(&format!("hasp:{name}")).unwrap() + 1).to_string();
+        node.command::<()>(&["CLUSTER", "DELSLOTS", &slot]).unwrap();
+        eventually("the node refuses", async || !is_up()).await;
+        let at = Moment::now();
+        match &running {
+            Some(running) => assert!(running.try_acquire(&claim).await.is_err()),
+            None => assert!(node.command::<()>(&["GET", &format!("hasp:{name}")]).is_err()),
+        }
+        node.command::<()>(&["CLUSTER", "ADDSLOTS", &slot]).unwrap();
+        eventually("the node serves again", async || is_up()).await;
+        let client = if let Some(running) = running { running } else { in_cluster(&cluster).await };
+        acquire_with_retries(&*client, &claim).await;
+        assert_has_waited(at, if is_running { "a running client" } else { "a new client" });
+    }
+}
+
 /// The new client is the first to be served, so only the server's history shows that holders may not know yet.
 #[tokio::test]
 async fn the_first_client_of_a_former_replica_waits_and_later_ones_do_not() {
@@ -338,6 +393,22 @@ async fn a_short_lease_outlasts_the_lock_delay_and_a_waiter_that_gives_up_leaves
     let ttl = LOCK_DELAY * 3 / 4;
     let grant = acquire_with_retries(&*backend, &fixed_claim("a", ttl)).await;
     assert!(grant.sent_at >= at.saturating_add(LOCK_DELAY - millis(2)), "the lease counts from the end of the delay");
+}
+
+#[tokio::test]
+async fn a_timeout_during_the_lock_delay_is_an_outage_and_a_later_one_is_contention() {
+    let fixture = Fixture::new();
+    let lock = renewed(&token(connect(&fixture.proxy_url()).await).await, LONG).lock("a").unwrap();
+    // On a machine that stalls, the store may not answer in time, or the delay may be over.
+    eventually("the lock delay is named", async || {
+        flush(&fixture.server);
+        let Err(error) = lock.acquire_within(millis(500)).await else { return false };
+        assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
+        error.to_string().contains("lock delay")
+    })
+    .await;
+    let _held = lock.acquire().await.unwrap();
+    assert_eq!(lock.acquire_within(millis(10)).await.unwrap_err().kind(), ErrorKind::TimedOut);
 }
 
 #[tokio::test]

@@ -244,6 +244,8 @@ impl Cluster {
 
     /// The end of the lock delay on the master of `slot`. Fails if that is about to evict keys.
     pub(crate) async fn lock_delay(&self, slot: u16) -> Result<Option<Moment>, Failure> {
+        // After a redirect, the grant has come from another node than the known master.
+        let _the_known_master_applies = self.master_of(Some(slot)).await;
         let node = {
             let topology = self.topology();
             master_in(&topology.masters, slot).and_then(|master| topology.nodes.get(master)).cloned()

@@ -13,7 +13,8 @@
 //! the server's run id, whose age tells the others when that was. The marker also survives the flush of another
 //! database, which the server announces with the same push.
 //!
-//! A cluster's new master has a new address, so its run id shows nothing. Only `Failovers` delays its grants.
+//! A server also shows whether it has ever been a replica or refused clients, but not when. If such a server has no
+//! marker yet, its first client writes one and waits. That covers a cluster's new master, which has a new address.
 //!
 //! A *reading* asks for `INFO` and the marker. It travels with a request, so it costs no round trip.
 
@@ -25,7 +26,7 @@ use futures_util::future::{BoxFuture, FutureExt, OptionFuture, Shared, join};
 use lock_core::Moment;
 use lock_core::backend::{DoubtSignal, timeout};
 use redis::aio::MultiplexedConnection;
-use redis::{Cmd, RedisResult, Value};
+use redis::{Cmd, RedisError, RedisResult, Value};
 
 use crate::connection::liveness::Liveness;
 use crate::connection::options::ConnectionOptions;
@@ -38,8 +39,9 @@ use crate::wire::request::is_refused;
 /// A holder retries its confirmation every half second, and `hasp run` then gives its command a second to stop.
 pub(crate) const LOCK_DELAY: Duration = Duration::from_secs(2);
 
-/// The ttl of the marker, in milliseconds: 30 days.
-const MARKER_TTL: u64 = 30 * 24 * 60 * 60 * 1_000;
+/// The ttl of the marker, in milliseconds: ten years. The rest of it shows the marker's age. It outlasts the server,
+/// because a missing marker can cause a needless delay.
+const MARKER_TTL: u64 = 3_650 * 24 * 60 * 60 * 1_000;
 
 /// How long a reading is relied on if the server may evict, and if it is refused for that reason.
 const WITH_FREE_MEMORY: Duration = Duration::from_secs(10);
@@ -142,7 +144,7 @@ impl Durability {
     /// Holders cannot confirm their locks while the server refuses them, so the lock delay counts from the last
     /// refusal.
     pub(crate) fn note_answer(&self, answer: &Result<Value, Failure>) {
-        if is_refused(answer, |error| matches!(server_code(error), Some("LOADING" | "READONLY" | "MASTERDOWN"))) {
+        if is_refused(answer, refuses_holders) {
             self.suspect();
         }
     }
@@ -296,6 +298,11 @@ impl State {
     }
 }
 
+/// Whether a server with this error would also refuse to confirm a lock.
+fn refuses_holders(error: &RedisError) -> bool {
+    matches!(server_code(error), Some("LOADING" | "READONLY" | "MASTERDOWN" | "CLUSTERDOWN"))
+}
+
 /// Whether the lock delay after a loss at this moment still lasts.
 fn is_recent(at: Moment) -> bool {
     !at.saturating_add(LOCK_DELAY).remaining().is_zero()
@@ -314,7 +321,7 @@ enum Marker {
         age: Duration,
     },
     Missing,
-    /// The server loads its data.
+    /// The server does not serve yet.
     NotYet,
     /// This client has no marker, or may not read it.
     Unknown,
@@ -329,9 +336,7 @@ impl Marker {
             pipeline.query_async(&mut connection).await;
         let (run_id, left) = match reply {
             Ok((Ok(run_id), Ok(left))) => (run_id, left),
-            Ok((Err(error), _)) if server_code(&error) == Some("LOADING") => {
-                return Self::NotYet;
-            }
+            Ok((Err(error), _)) if refuses_holders(&error) => return Self::NotYet,
             _ => return Self::Unknown,
         };
         let age = u64::try_from(left).ok().and_then(|left| MARKER_TTL.checked_sub(left));
