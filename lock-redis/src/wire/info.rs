@@ -43,12 +43,14 @@ pub(crate) fn refuses_after_start(info: &str) -> Duration {
     if field(info, "cluster_enabled") == Some("1") { Duration::from_secs(2) } else { Duration::ZERO }
 }
 
-/// Whether the server has been a replica, or has refused clients while it loaded its data or its cluster was down. It
-/// does not say until when.
-pub(crate) fn has_refused_at_first(info: &str) -> bool {
-    ["errorstat_LOADING", "errorstat_CLUSTERDOWN", "second_repl_offset"]
-        .into_iter()
-        .any(|name| field(info, name).is_some_and(|value| value != "-1"))
+/// Whether the server may have lost locks whose holders do not know yet, although it has run for long. It does not say
+/// when it was a replica, refused clients, or was flushed.
+///
+/// A holder learns of a flush by tracking, so a flush counts only if another client than this one has that.
+pub(crate) fn may_have_lost_locks(info: &str) -> bool {
+    let shows = |names: &[&str]| names.iter().any(|name| field(info, name).is_some_and(|value| value != "-1"));
+    shows(&["second_repl_offset", "errorstat_LOADING", "errorstat_CLUSTERDOWN"])
+        || (shows(&["cmdstat_flushall", "cmdstat_flushdb"]) && number(info, "tracking_clients") > Some(1))
 }
 
 /// Whether a server deletes keys to free memory. Every policy but `noeviction` may choose a lock, which has a ttl.
@@ -138,10 +140,17 @@ mod tests {
     }
 
     #[test]
-    fn a_server_shows_whether_its_uptime_includes_refusals() {
-        assert!(has_refused_at_first("errorstat_LOADING:count=1") && has_refused_at_first("second_repl_offset:1"));
-        assert!(!has_refused_at_first("second_repl_offset:-1"));
-        assert!(has_refused_at_first("errorstat_CLUSTERDOWN:count=1"));
+    fn a_server_shows_the_losses_that_its_uptime_does_not() {
+        for (info, expected) in [
+            ("errorstat_LOADING:count=1", true),
+            ("errorstat_CLUSTERDOWN:count=1", true),
+            ("second_repl_offset:1", true),
+            ("second_repl_offset:-1\ntracking_clients:2", false),
+            ("cmdstat_flushdb:calls=1\ntracking_clients:2", true),
+            ("cmdstat_flushdb:calls=1\ntracking_clients:1", false),
+        ] {
+            assert_eq!(may_have_lost_locks(info), expected, "{info}");
+        }
         assert_eq!(["cluster_enabled:0", "cluster_enabled:1"].map(|info| refuses_after_start(info).as_secs()), [0, 2]);
     }
 

@@ -305,7 +305,8 @@ async fn clients_with_and_without_info_heed_each_others_marker() {
         // This waits until the uptime causes no delay.
         token(connect(&server.url()).await).await;
         let url = |user| format!("redis://{user}:any@{}", server.addr());
-        let _running = token(connect(&url(running)).await).await;
+        let holder = renewed(&token(connect(&url(running)).await).await, LONG).lock("a").unwrap();
+        let _guard = holder.acquire().await.unwrap();
         let at = flush(&server);
         eventually("the marker is there", async || server.command(&["EXISTS", MARKER]).unwrap()).await;
         token(connect(&url(new)).await).await;
@@ -314,15 +315,20 @@ async fn clients_with_and_without_info_heed_each_others_marker() {
     .await;
 }
 
-/// A holder may have lost its last lock by the first flush, and still be stopping its work.
+/// The idle client stands for a holder that has not written the marker yet.
 #[tokio::test]
-async fn a_client_without_requests_writes_the_marker_after_each_flush() {
+async fn a_new_client_that_comes_before_the_marker_of_a_flush_waits_unless_it_is_alone() {
     let fixture = Fixture::new();
-    let _idle = token(connect(&fixture.server.url()).await).await;
-    for _ in 0..2 {
-        flush(&fixture.server);
-        eventually("the marker is there", async || fixture.exists(MARKER)).await;
-    }
+    let idle = token(connect(&fixture.server.url()).await).await;
+    let at = flush(&fixture.server);
+    token(connect(&fixture.server.url()).await).await;
+    assert_has_waited(at, "a new client");
+
+    drop(idle);
+    let clients = || fixture.server.command::<String>(&["INFO", "clients"]).unwrap();
+    eventually("the clients have left", async || clients().contains("tracking_clients:0")).await;
+    flush(&fixture.server);
+    assert_eq!(connect(&fixture.server.url()).await.lock_delay("hasp:a").await.unwrap(), None);
 }
 
 /// Its grant comes over a dedicated socket, whose server may be new.

@@ -27,8 +27,8 @@ pub(crate) struct AuthenticatedSocket {
     pub(crate) connection: MultiplexedConnection,
     /// Counts the requests in flight, each of which holds a clone.
     requests: Arc<()>,
-    /// The task that reads and writes, and others that use the connection. They end when this is dropped.
-    tasks: JoinSet<()>,
+    /// The task that reads and writes, and the one that authenticates. They end when this is dropped.
+    _tasks: JoinSet<()>,
 }
 
 impl AuthenticatedSocket {
@@ -73,12 +73,7 @@ impl AuthenticatedSocket {
             }
             connection
         };
-        Ok(Self { connection, requests, tasks })
-    }
-
-    /// Runs `task` for as long as this socket exists.
-    pub(crate) fn spawn(&mut self, task: impl Future<Output = ()> + Send + 'static) {
-        self.tasks.spawn(task);
+        Ok(Self { connection, requests, _tasks: tasks })
     }
 
     /// Returns a handle for one request, and a value that counts the request as in flight until it is dropped.

@@ -215,6 +215,10 @@ impl Cluster {
                     let redirected = address.redirected(&error).map(|address| self.options.reachable(address));
                     address = redirected.ok_or_else(|| Failure::from(error).at(&address.to_string().into()))?;
                     self.note_redirect(&address);
+                    // This node may have been promoted, and its grant arrives before the slots show that.
+                    if let Some(slot) = slot.filter(|_| !is_after_ask && !self.topology().has_master(&address)) {
+                        self.failovers.note(slot..=slot);
+                    }
                 }
                 Err(failure) => {
                     let is_timeout = matches!(failure.cause, Cause::Timeout(_));
@@ -244,8 +248,6 @@ impl Cluster {
 
     /// The end of the lock delay on the master of `slot`. Fails if that is about to evict keys.
     pub(crate) async fn lock_delay(&self, slot: u16) -> Result<Option<Moment>, Failure> {
-        // After a redirect, the grant has come from another node than the known master.
-        let _the_known_master_applies = self.master_of(Some(slot)).await;
         let node = {
             let topology = self.topology();
             master_in(&topology.masters, slot).and_then(|master| topology.nodes.get(master)).cloned()

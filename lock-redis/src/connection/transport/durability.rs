@@ -13,8 +13,8 @@
 //! the server's run id, whose age tells the others when that was. The marker also survives the flush of another
 //! database, which the server announces with the same push.
 //!
-//! A server also shows whether it has ever been a replica or refused clients, but not when. If such a server has no
-//! marker yet, its first client writes one and waits. That covers a cluster's new master, which has a new address.
+//! A new process may come before the marker. But a server shows whether it has ever been flushed, been a replica or
+//! refused clients, although not when. If such a server has no marker, the client that finds this writes one and waits.
 //!
 //! A *reading* asks for `INFO` and the marker. It travels with a request, so it costs no round trip.
 
@@ -22,7 +22,7 @@ use std::mem;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, FutureExt, OptionFuture, Shared, join};
+use futures_util::future::{BoxFuture, FutureExt, Shared, join};
 use lock_core::Moment;
 use lock_core::backend::{DoubtSignal, timeout};
 use redis::aio::MultiplexedConnection;
@@ -149,27 +149,6 @@ impl Durability {
         }
     }
 
-    /// Writes the marker after each flush on a new socket, because no request may follow. If another database was
-    /// flushed, the marker exists and keeps its age.
-    pub(crate) fn mark_flushes(self: &Arc<Self>, socket: &mut SharedSocket) {
-        if !self.has_lock_delay {
-            return;
-        }
-        let mut connection = socket.authenticated.connection.clone();
-        let durability = Arc::downgrade(self);
-        let flushed = Arc::clone(&socket.flushed);
-        let first_reading = self.reading(socket);
-        socket.authenticated.spawn(async move {
-            OptionFuture::from(first_reading).await;
-            loop {
-                flushed.notified().await;
-                let Some(durability) = durability.upgrade() else { return };
-                let Some(mut mark) = durability.state().mark() else { continue };
-                let _only_new_clients_miss_it = mark.arg("NX").set_no_response(true).exec_async(&mut connection).await;
-            }
-        });
-    }
-
     /// Returns the reading that must end before a grant on this socket is used, if there is one.
     pub(crate) fn reading(self: &Arc<Self>, socket: &SharedSocket) -> Option<Reading> {
         if !self.has_lock_delay && !self.refuses_evictions {
@@ -188,10 +167,11 @@ impl Durability {
     fn read(self: &Arc<Self>, mut connection: MultiplexedConnection, state: &State) -> BoxFuture<'static, ()> {
         let key = state.marker.clone();
         let suspected_at = state.suspected_at;
+        let with_commands = key.is_some() && !state.has_read_marker;
         let durability = Arc::downgrade(self);
         Box::pin(async move {
             let marker = Marker::read(connection.clone(), key);
-            let (info, marker) = join(redis::cmd("INFO").query_async(&mut connection), marker).await;
+            let (info, marker) = join(read_info(connection.clone(), with_commands), marker).await;
             match durability.upgrade().and_then(|known| known.note(info, marker, suspected_at)) {
                 Some(Mark::AfterLoss(mut mark)) => {
                     let _only_new_clients_miss_it = mark.set_no_response(true).exec_async(&mut connection).await;
@@ -255,7 +235,7 @@ impl Durability {
         } else if state.suspected_at.is_some_and(is_recent) {
             state.mark().map(Mark::AfterLoss)
         } else {
-            state.mark().filter(|_| is_first_look && info::has_refused_at_first(&info)).map(Mark::AsFirst)
+            state.mark().filter(|_| is_first_look && info::may_have_lost_locks(&info)).map(Mark::AsFirst)
         }
     }
 
@@ -298,6 +278,18 @@ impl State {
     }
 }
 
+/// The counts of the commands are not among the default sections, and Redis 6 takes only one section at a time.
+async fn read_info(mut connection: MultiplexedConnection, with_commands: bool) -> RedisResult<String> {
+    let mut pipeline = redis::pipe();
+    pipeline.cmd("INFO").ignore_errors();
+    if with_commands {
+        pipeline.cmd("INFO").arg("commandstats");
+    }
+    let mut sections = pipeline.query_async::<Vec<RedisResult<String>>>(&mut connection).await?.into_iter();
+    let info = sections.next().transpose()?;
+    Ok(info.into_iter().chain(sections.flatten()).collect())
+}
+
 /// Whether a server with this error would also refuse to confirm a lock.
 fn refuses_holders(error: &RedisError) -> bool {
     matches!(server_code(error), Some("LOADING" | "READONLY" | "MASTERDOWN" | "CLUSTERDOWN"))
@@ -311,7 +303,7 @@ fn is_recent(at: Moment) -> bool {
 /// The command that writes the marker, and why it is needed.
 enum Mark {
     AfterLoss(Cmd),
-    /// No client has marked this server yet, so it may have begun to serve just now.
+    /// No client has marked this server yet, so it may have lost its data just now.
     AsFirst(Cmd),
 }
 

@@ -10,7 +10,6 @@ use lock_core::backend::RequestLimit;
 use lock_core::cli::NO_DANGER;
 use redis::aio::SendError;
 use redis::{AsyncConnectionConfig, Client, PushInfo, PushKind, Role};
-use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use crate::connection::liveness::Liveness;
@@ -136,7 +135,7 @@ impl Reconnector {
         let reconnector = Arc::clone(self);
         let old = old.map_or_default(Arc::downgrade);
         Box::pin(async move {
-            let mut socket = match &reconnector.server {
+            let socket = match &reconnector.server {
                 Server::At(client) => reconnector.open(client.clone(), limit).await?,
                 Server::Under(sentinels) => reconnector.open_master(sentinels, &old, limit).await?,
             };
@@ -154,7 +153,6 @@ impl Reconnector {
             // Weak, because the socket's task keeps this closure, and a reading in flight may keep that task.
             let durability = Arc::downgrade(&reconnector.durability);
             socket.liveness.on_end(move || durability.upgrade().iter().for_each(|known| known.note_disconnection()));
-            reconnector.durability.mark_flushes(&mut socket);
             reconnector.current_socket.put(socket, &old);
             Ok(())
         })
@@ -231,12 +229,9 @@ impl Reconnector {
         let liveness = Arc::new(Liveness::default());
         let pushes = self.current_socket.pushes(&liveness);
         let durability = Arc::downgrade(&self.durability);
-        let flushed = Arc::new(Notify::new());
-        let announced = Arc::clone(&flushed);
         let take = move |push: PushInfo| {
             if push.kind == PushKind::Invalidate {
                 durability.upgrade().iter().for_each(|known| known.note_flush());
-                announced.notify_one();
             } else {
                 pushes.take(push);
             }
@@ -249,7 +244,7 @@ impl Reconnector {
         tracking.arg("TRACKING").arg("ON").arg("OPTIN").set_no_response(true);
         let sent = tracking.exec_async(&mut authenticated.connection).await;
         sent.map_err(|error| failed_login(error.into(), &client))?;
-        Ok(SharedSocket::new(authenticated, liveness, flushed, client, &self.options))
+        Ok(SharedSocket::new(authenticated, liveness, client, &self.options))
     }
 
     /// Opens a socket and sets its client name. If this fails, no request for a lock has been sent.

@@ -8,7 +8,7 @@ use lock_core::Moment;
 use lock_core::backend::RequestLimit;
 use lock_core::cli::NO_DANGER;
 use redis::{Client, Value};
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -28,8 +28,6 @@ const ROLE_LIFETIME: Duration = Duration::from_secs(1);
 pub(crate) struct SharedSocket {
     pub(crate) authenticated: AuthenticatedSocket,
     pub(crate) liveness: Arc<Liveness>,
-    /// Notified when the server announces a flush.
-    pub(crate) flushed: Arc<Notify>,
     /// A client for the same server.
     pub(crate) client: Client,
     /// The name of the server in errors.
@@ -61,14 +59,12 @@ impl SharedSocket {
     pub(crate) fn new(
         authenticated: AuthenticatedSocket,
         liveness: Arc<Liveness>,
-        flushed: Arc<Notify>,
         client: Client,
         options: &ConnectionOptions,
     ) -> Self {
         Self {
             authenticated,
             liveness,
-            flushed,
             server: address::name(client.get_connection_info().addr()),
             client,
             identity: OnceLock::new(),
