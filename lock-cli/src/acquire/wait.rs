@@ -190,11 +190,14 @@ async fn acquire(
     if max_wait.is_none() || is_standby {
         return outage::retry(is_standby, acquire).await;
     }
-    match acquire(None).await {
-        // The lock delay does not count against `--wait`. In a cluster, connecting has waited for only one master.
-        Err(error) if remedy(&error) == Some(Remedy::LockDelay) => set.acquire_within(AFTER_LOCK_DELAY).await,
-        acquired => acquired,
+    let mut acquired = acquire(None).await;
+    // The lock delay does not count against `--wait`. In a cluster, the master of each lock may have its own.
+    for _ in locks {
+        if acquired.as_ref().is_err_and(|error| remedy(error) == Some(Remedy::LockDelay)) {
+            acquired = set.acquire_within(AFTER_LOCK_DELAY).await;
+        }
     }
+    acquired
 }
 
 /// The timeout of an acquisition, in whole milliseconds because errors name it. If the store might not answer in the

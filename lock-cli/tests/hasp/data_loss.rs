@@ -32,19 +32,21 @@ fn the_lock_delay_of_a_cluster_does_not_count_against_a_short_wait() {
     cluster.set_automatic_failover(false).unwrap();
     let store = format!("redis-cluster://{}", cluster[0].addr());
     let master = |key: &str| cluster.master_of(cluster.slot(&format!("hasp:{key}")).unwrap()).unwrap();
-    assert_eq!(outcome(&mut with_exact_url(&store, "run k -- true")).code, 0);
-    for key in ["a", ["b", "c", "d"].into_iter().find(|key| master(key) != master("a")).unwrap()] {
-        let old = &cluster[master(key)];
-        cluster[master(key) + 3].command::<()>(&["CLUSTER", "FAILOVER", "TAKEOVER"]).unwrap();
-        let role = || old.command::<String>(&["INFO", "replication"]).unwrap();
-        block_until("the master has become a replica", || role().contains("role:slave"));
-        // On a busy machine, a second may be too short for the store's answer.
-        block_until("the command has run", || {
-            let ended = outcome(&mut with_exact_url(&store, &format!("run {key} --wait 1s -- true")));
-            assert!(ended.code != 75 && !ended.messages.contains("lock delay"), "{ended:?}");
-            ended.code == 0
+    let other = ["b", "c", "d"].into_iter().find(|key| master(key) != master("a")).unwrap();
+    for old in ["a", other].map(master) {
+        cluster[old + 3].command::<()>(&["CLUSTER", "FAILOVER", "TAKEOVER"]).unwrap();
+        let knows = |node: &RedisServer| node.command::<String>(&["CLUSTER", "NODES"]).unwrap();
+        let is_replica = |line: &str| line.contains(&format!("{}@", cluster[old].addr())) && line.contains("slave");
+        block_until("all nodes know of the failover", || {
+            cluster.iter().all(|node| knows(node).lines().any(is_replica))
         });
     }
+    // On a busy machine, a second may be too short for the store's answers.
+    block_until("the command has run", || {
+        let ended = outcome(&mut with_exact_url(&store, &format!("run a --also {other} --ttl 5s --wait 1s -- true")));
+        assert!(!ended.messages.contains("lock delay"), "{ended:?}");
+        ended.code == 0
+    });
 }
 
 /// Makes `server` a cache that is 95 % full. Its data has no ttl, so it evicts nothing yet.

@@ -222,6 +222,7 @@ impl LockSet {
             return Err(timed_out());
         }
         lock.acquire_within(left).await.map_err(|error| match error.kind() {
+            _ if error.advice().and_then(Advice::remedy) == Some(Remedy::LockDelay) => error,
             ErrorKind::Unavailable if is_too_short => timed_out().with_effect(error.effect()).with_source(error),
             _ => error,
         })

@@ -10,12 +10,13 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use lock_core::backend::{Backend, Stop};
-use lock_core::{ErrorKind, LockGuard, LossReason, Moment};
+use lock_core::{Error, ErrorKind, LockGuard, LossReason, Moment};
 use lock_redis::{Connection, ConnectionOptions, Fair, FairOptions, Reentrant, ReentrantOptions, Token, TokenOptions};
 use lock_testkit::fault::{Proxy, Request};
 use lock_testkit::support::{TEST_LIMIT, acquire, acquire_with_retries, block_until, eventually, fixed_claim, soon};
 use lock_testkit::{RedisCluster, RedisSentinel, RedisServer};
 
+use crate::failovers::count;
 use crate::fixture::{
     Fixture, LONG, command_after_failover, fixed, key_of, millis, renewed, requests, start_cluster, start_sentinel,
     until_renewed,
@@ -142,12 +143,13 @@ async fn after_a_promotion_holders_stop_and_all_clients_wait() {
 
 /// Holders cannot confirm their locks at a server that refuses them.
 #[tokio::test]
-async fn the_lock_delay_counts_from_the_last_refusal() {
+async fn the_lock_delay_counts_from_the_end_of_the_refusals() {
     let server = RedisServer::start().unwrap();
     let backend = token(connect(&server.url()).await).await;
     server.command::<()>(&["REPLICAOF", "127.0.0.1", &server.port().to_string()]).unwrap();
-    let at = Moment::now();
     backend.try_acquire(&fixed_claim("a", LONG)).await.unwrap_err();
+    tokio::time::sleep(LOCK_DELAY / 4).await;
+    let at = Moment::now();
     server.command::<()>(&["REPLICAOF", "NO", "ONE"]).unwrap();
     each_waits(&[backend], at).await;
 }
@@ -242,11 +244,19 @@ async fn the_lock_delay_counts_from_the_end_of_a_clusters_outage() {
         let slot = (cluster.slot(&format!("hasp:{name}")).unwrap() + 1).to_string();
         node.command::<()>(&["CLUSTER", "DELSLOTS", &slot]).unwrap();
         eventually("the node refuses", async || !is_up()).await;
-        let at = Moment::now();
         match &running {
             Some(running) => assert!(running.try_acquire(&claim).await.is_err()),
             None => assert!(node.command::<()>(&["GET", &format!("hasp:{name}")]).is_err()),
         }
+        if let Some(running) = &running {
+            let readings = || count(node, "cmdstat_info:calls=");
+            let before = readings();
+            assert!(running.try_acquire(&claim).await.is_err());
+            assert_eq!(readings() - before, 1, "only this test sends INFO, because a refusal causes no reading");
+        }
+        // The outage goes on after the last refusal.
+        tokio::time::sleep(LOCK_DELAY / 4).await;
+        let at = Moment::now();
         node.command::<()>(&["CLUSTER", "ADDSLOTS", &slot]).unwrap();
         eventually("the node serves again", async || is_up()).await;
         let client = if let Some(running) = running { running } else { in_cluster(&cluster).await };
@@ -331,6 +341,18 @@ async fn a_new_client_that_comes_before_the_marker_of_a_flush_waits_unless_it_is
     assert_eq!(connect(&fixture.server.url()).await.lock_delay("hasp:a").await.unwrap(), None);
 }
 
+/// The idle client stands for a holder that has not written the marker yet.
+#[tokio::test]
+async fn a_client_that_has_missed_a_flush_waits_after_it_reconnects() {
+    let fixture = Fixture::new();
+    let _idle = token(connect(&fixture.server.url()).await).await;
+    let backend = token(connect(&fixture.proxy_url()).await).await;
+    fixture.proxy.cut_connections();
+    let clients = || fixture.server.command::<String>(&["INFO", "clients"]).unwrap();
+    block_until("the client is disconnected", || clients().contains("tracking_clients:1"));
+    each_waits(&[backend], flush(&fixture.server)).await;
+}
+
 /// Its grant comes over a dedicated socket, whose server may be new.
 #[tokio::test]
 async fn a_grant_that_waits_for_replicas_is_delayed_too() {
@@ -401,16 +423,40 @@ async fn a_short_lease_outlasts_the_lock_delay_and_a_waiter_that_gives_up_leaves
     assert!(grant.sent_at >= at.saturating_add(LOCK_DELAY - millis(2)), "the lease counts from the end of the delay");
 }
 
+fn is_lock_delay(error: &Error) -> bool {
+    error.kind() == ErrorKind::Unavailable && error.to_string().contains("lock delay")
+}
+
+/// The first lock's delay takes most of the set's timeout, and the second lock has another master.
+#[tokio::test]
+async fn a_set_that_runs_out_of_time_names_the_lock_delay() {
+    let cluster = start_cluster();
+    let places = on_two_masters(&cluster);
+    let locks = renewed(&in_cluster(&cluster).await, LONG);
+    let set = locks.all(places.map(|(name, _)| locks.lock(name).unwrap())).unwrap();
+    let flush_master = |place: usize| flush(&cluster[places[place].1]);
+    // On a machine that stalls, the time may run out elsewhere.
+    eventually("the lock delay is named", async || {
+        drop(set.acquire().await);
+        flush_master(0);
+        let (acquired, _) = tokio::join!(set.acquire_within(LOCK_DELAY * 5 / 4), async {
+            tokio::time::sleep(LOCK_DELAY * 3 / 4).await;
+            flush_master(1)
+        });
+        acquired.is_err_and(|error| is_lock_delay(&error) && error.key().unwrap().as_str() == places[1].0)
+    })
+    .await;
+}
+
 #[tokio::test]
 async fn a_timeout_during_the_lock_delay_is_an_outage_and_a_later_one_is_contention() {
     let fixture = Fixture::new();
-    let lock = renewed(&token(connect(&fixture.proxy_url()).await).await, LONG).lock("a").unwrap();
+    let locks = renewed(&token(connect(&fixture.proxy_url()).await).await, LONG);
+    let lock = locks.lock("a").unwrap();
     // On a machine that stalls, the store may not answer in time, or the delay may be over.
     eventually("the lock delay is named", async || {
         flush(&fixture.server);
-        let Err(error) = lock.acquire_within(millis(500)).await else { return false };
-        assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
-        error.to_string().contains("lock delay")
+        lock.acquire_within(millis(500)).await.is_err_and(|error| is_lock_delay(&error))
     })
     .await;
     let _held = lock.acquire().await.unwrap();

@@ -62,7 +62,7 @@ pub(crate) struct Durability {
 struct State {
     /// The key of the marker, if this client uses it.
     marker: Option<Arc<str>>,
-    /// Whether the present server has answered a question for the marker.
+    /// Whether a question for the marker has been answered on the present socket.
     has_read_marker: bool,
     /// The socket of the last reading.
     socket: Weak<Liveness>,
@@ -74,6 +74,8 @@ struct State {
     disconnected_at: Option<Moment>,
     /// The end of the lock delay according to the readings.
     delay_end: Option<Moment>,
+    /// Whether the server has refused a request since the last grant.
+    has_refused: bool,
     /// The last sign of a loss that this client has seen itself.
     suspected_at: Option<Moment>,
     /// The last such sign after which a reading has found the marker. The marker's age then applies instead.
@@ -117,7 +119,14 @@ impl Durability {
         socket: Option<Arc<SharedSocket>>,
         limit: impl FnOnce() -> Duration + Send,
     ) -> Result<Option<Moment>, Failure> {
-        let suspected_at = self.state().suspected_at;
+        let suspected_at = {
+            let state = &mut *self.state();
+            // Holders cannot confirm their locks while the server refuses them, and that may have ended just now.
+            if mem::take(&mut state.has_refused) {
+                state.suspect();
+            }
+            state.suspected_at
+        };
         if let Some(reading) = socket.and_then(|socket| self.reading(&socket)) {
             let _what_is_known_applies = Box::pin(timeout(limit(), reading)).await;
         }
@@ -137,15 +146,15 @@ impl Durability {
     }
 
     pub(crate) fn note_flush(&self) {
-        self.suspect();
+        if self.has_lock_delay {
+            self.state().suspect();
+        }
         self.doubt.raise();
     }
 
-    /// Holders cannot confirm their locks while the server refuses them, so the lock delay counts from the last
-    /// refusal.
     pub(crate) fn note_answer(&self, answer: &Result<Value, Failure>) {
-        if is_refused(answer, refuses_holders) {
-            self.suspect();
+        if self.has_lock_delay && is_refused(answer, refuses_holders) {
+            self.state().has_refused = true;
         }
     }
 
@@ -156,7 +165,9 @@ impl Durability {
         }
         let state = &mut *self.state();
         let is_due = state.next_reading_at.take_if(|at| at.remaining().is_zero()).is_some();
-        if is_due || state.socket.as_ptr() != Arc::as_ptr(&socket.liveness) {
+        let is_new = state.socket.as_ptr() != Arc::as_ptr(&socket.liveness);
+        state.has_read_marker &= !is_new;
+        if is_due || is_new {
             state.socket = Arc::downgrade(&socket.liveness);
             state.reading = Some(self.read(socket.authenticated.connection.clone(), state).shared());
         }
@@ -209,16 +220,15 @@ impl Durability {
         }
         let run_id = info::field(&info, "run_id").unwrap_or_default();
         let is_another = state.run_id.replace(run_id.to_owned()).is_some_and(|known| known != run_id);
-        state.has_read_marker &= !is_another;
         let uptime = info::least_uptime(&info).unwrap_or(Duration::MAX);
         state.note_loss(uptime, now.saturating_add(info::refuses_after_start(&info)));
         let is_first_look = match &marker {
             Marker::Found { .. } | Marker::Missing => !mem::replace(&mut state.has_read_marker, true),
-            Marker::NotYet if !state.has_read_marker => {
-                state.next_reading_at = Some(now);
-                false
+            Marker::NotYet => {
+                state.has_refused = true;
+                return None;
             }
-            Marker::NotYet | Marker::Unknown => false,
+            Marker::Unknown => false,
         };
         if let Marker::Found { run_id: marked, age } = marker {
             state.note_loss(age, now);
@@ -239,20 +249,17 @@ impl Durability {
         }
     }
 
-    fn suspect(&self) {
-        if self.has_lock_delay {
-            let state = &mut *self.state();
-            state.suspected_at = Some(Moment::now());
-            state.next_reading_at = state.suspected_at;
-        }
-    }
-
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl State {
+    fn suspect(&mut self) {
+        self.suspected_at = Some(Moment::now());
+        self.next_reading_at = self.suspected_at;
+    }
+
     /// Notes that the server may have begun to serve without its data `earlier` than `then`.
     fn note_loss(&mut self, earlier: Duration, then: Moment) {
         let left = then.remaining().saturating_add(LOCK_DELAY).checked_sub(earlier);
