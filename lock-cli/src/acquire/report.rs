@@ -20,8 +20,6 @@ pub(super) struct Report {
     keys: Vec<LockKey>,
     /// The label of the waiter.
     label: String,
-    /// Whether the store shows the waiter's own grant while that waits for replicas.
-    has_min_replicas: bool,
     /// The first holder of each key that the waiter has seen.
     first_seen: HashMap<LockKey, Inspection>,
     next_check: Instant,
@@ -36,15 +34,8 @@ struct Printed {
 
 impl Report {
     /// `keys` are in the order in which a set acquires them.
-    pub(super) fn new(keys: Vec<LockKey>, label: &str, has_min_replicas: bool) -> Self {
-        Self {
-            keys,
-            label: label.to_owned(),
-            has_min_replicas,
-            first_seen: HashMap::new(),
-            next_check: Instant::now(),
-            printed: None,
-        }
+    pub(super) fn new(keys: Vec<LockKey>, label: &str) -> Self {
+        Self { keys, label: label.to_owned(), first_seen: HashMap::new(), next_check: Instant::now(), printed: None }
     }
 
     /// Says which client holds the lock, if that has changed or a minute has passed.
@@ -74,6 +65,7 @@ impl Report {
     /// Names the lock for which a set waits. The set already holds the earlier locks, so this is the first lock with
     /// another client's label. If the labels do not show that, the message names a range of locks.
     async fn describe(&mut self, backend: &dyn Backend) -> Option<String> {
+        let is_first_check = self.first_seen.is_empty();
         let mut held = Vec::new();
         for key in &self.keys {
             match backend.inspect(key).await {
@@ -90,8 +82,11 @@ impl Report {
             !holder::is_group(found) && found.label.as_deref().is_some_and(|other| other != self.label)
         };
         match (held.iter().find(|(_, found)| is_other(found)), &held[..]) {
-            // Elsewhere this is another holder, because containers can have the same host name and process id.
-            (None, [(_, found)]) if self.has_min_replicas && found.label.as_ref() == Some(&self.label) => None,
+            // This is probably the waiter's own grant, which waits briefly for replicas or for the lock delay. It may
+            // also be another holder, because containers can have the same host name and process id.
+            (None, [(key, found)]) if found.label.as_ref() == Some(&self.label) => {
+                (!is_first_check).then(|| format!("waiting for `{key}`"))
+            }
             (Some((key, found)), _) | (None, [(key, found)]) => {
                 Some(format!("waiting for `{key}`, held by {}", holder::name(found)))
             }
@@ -110,12 +105,11 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_holder_with_the_waiters_label_is_named_unless_grants_wait_for_replicas() {
+    async fn a_holder_with_the_waiters_label_is_not_named() {
         let locks = Locks::with_options(lock_memory::Memory::new(), Options::new().with_label("same"));
         let guard = locks.lock("a").unwrap().acquire().await.unwrap();
-        for has_min_replicas in [false, true] {
-            let mut report = Report::new(vec![guard.key().clone()], "same", has_min_replicas);
-            assert_eq!(report.describe(&**locks.backend()).await.is_none(), has_min_replicas);
-        }
+        let mut report = Report::new(vec![guard.key().clone()], "same");
+        assert_eq!(report.describe(&**locks.backend()).await, None);
+        assert_eq!(report.describe(&**locks.backend()).await.unwrap(), "waiting for `a`");
     }
 }

@@ -76,7 +76,7 @@ impl<'a> Wait<'a> {
         let keep = schedule.map(|schedule| schedule.keep);
         let policy = may_poll.then(|| PollPolicy::new(wake_up, keep, max_wait).until(latest_start));
         let keys = locks.iter().map(|lock| lock.key.clone()).collect();
-        let report = Report::new(keys, client.label(), client.has_min_replicas());
+        let report = Report::new(keys, client.label());
         Self { locks, max_wait, schedule, is_standby, policy, report }
     }
 
