@@ -87,8 +87,8 @@ impl Stop {
         self.notes().blocker = entry.map(Blocker::Clash);
     }
 
-    /// Reports whether the call has the lock, but waits for former holders to stop after a loss of data. If it times out
-    /// meanwhile, its error is `Unavailable`, because no other client has the lock.
+    /// Reports whether the call has the lock, but waits for former holders to stop after a loss of data. If it times
+    /// out meanwhile, its error is `Unavailable`, because no other client has the lock.
     pub fn report_lock_delay(&self, is_waiting: bool) {
         self.notes().blocker = is_waiting.then_some(Blocker::LockDelay);
         self.report_waiting();

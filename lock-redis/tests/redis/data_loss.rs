@@ -218,7 +218,7 @@ async fn in_cluster(cluster: &RedisCluster) -> Arc<dyn Backend> {
 async fn in_a_cluster_a_failover_delays_a_client_that_is_redirected_and_a_new_one() {
     let cluster = start_cluster();
     for ((name, master), is_running) in on_two_masters(&cluster).into_iter().zip([true, false]) {
-        let running = Some(in_cluster(&cluster).await).filter(|_| is_running);
+        let running = is_running.then_some(in_cluster(&cluster).await);
         let at = Moment::now();
         cluster[master + 3].command::<()>(&["CLUSTER", "FAILOVER", "TAKEOVER"]).unwrap();
         // This blocks the thread, so that the running client cannot notice the failover yet.
@@ -236,7 +236,7 @@ async fn the_lock_delay_counts_from_the_end_of_a_clusters_outage() {
     let cluster = start_cluster();
     for ((name, master), is_running) in on_two_masters(&cluster).into_iter().zip([true, false]) {
         let (node, claim) = (&cluster[master], fixed_claim(name, LONG));
-        let running = Some(in_cluster(&cluster).await).filter(|_| is_running);
+        let running = is_running.then_some(in_cluster(&cluster).await);
         if let Some(running) = &running {
             running.release(&acquire(&**running, &claim).await).await.unwrap();
         }
